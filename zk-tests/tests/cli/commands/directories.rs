@@ -230,3 +230,55 @@ fn an_upload_with_parents_creates_a_missing_chroot() {
         upload("-p").warns(&["the root keeps its data"]);
     });
 }
+
+#[test]
+fn an_upload_creates_no_open_node_below_an_acl_that_it_cannot_copy() {
+    let (server, zk) = in_memory();
+    let folder = folder_with_files("upload-masked", &[("new", b"secret")]);
+    // Without the permission `a`, the server hides bob's password hash.
+    zk.ok("--auth digest:bob:pw create /t --acl auth::cdrwa,world:anyone:crw");
+
+    let outcome = zk.run(&format!("upload --overwrite {} /t", folder.display()));
+
+    outcome.fails(exit::NO_AUTH, &["/t: new nodes get the ACL of this node"]);
+    assert!(server.get("/t/new").is_none());
+}
+
+/// `zk` keeps 64 MiB of the data to write in memory, and the rest in a temporary file.
+#[test]
+fn data_beyond_the_memory_limit_is_uploaded_intact_or_not_at_all() {
+    let (server, zk) = in_memory();
+    let folder = empty_folder("upload-large");
+    let temporary = empty_folder("upload-large-temporary");
+    let contents = |number: u8| vec![number; 1_000_000 - usize::from(number)];
+    for number in 0..70 {
+        fs::write(folder.join(number.to_string()), contents(number)).unwrap();
+    }
+    let upload = |temporary: &Path| {
+        let mut command = zk.command(&["upload", folder.to_str().unwrap(), "/t"]);
+        Outcome::of(command.env("TMPDIR", temporary).output().unwrap())
+    };
+
+    upload(&temporary.join("missing")).fails(exit::ERROR, &["a temporary file in"]);
+    assert!(server.get("/t").is_none());
+
+    upload(&temporary).ok();
+    for number in 0..70 {
+        assert!(server.node(&format!("/t/{number}")).unwrap().data.unwrap() == contents(number), "{number}");
+    }
+    assert_eq!(count_files(&temporary), 0);
+    fs::remove_dir_all(folder).unwrap();
+}
+
+// An unset variable leaves an empty name, as in `"$FOLDER"`.
+#[test]
+fn a_download_does_not_take_an_empty_name_for_the_current_directory() {
+    let (_server, zk) = in_memory();
+    zk.ok("create -p /t/file new");
+    let folder = folder_with_files("download-empty-name", &[("file", b"old")]);
+
+    let mut command = zk.command(&["download", "--overwrite", "/t", ""]);
+
+    Outcome::of(command.current_dir(&folder).output().unwrap()).fails(exit::USAGE, &["<DIR>"]);
+    assert_eq!(fs::read(folder.join("file")).unwrap(), b"old");
+}

@@ -97,3 +97,17 @@ fn data_that_cannot_be_unpacked_is_an_error() {
         zk.run("get --gzip /a").fails(exit::ERROR, &["zk: /a: ", message]);
     }
 }
+
+#[test]
+fn an_edit_that_the_acl_forbids_is_saved_in_a_file() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a x --acl world:anyone:ra");
+
+    let outcome = edit(&zk, "/a", "sh -c 'echo mine > $0'");
+
+    assert_eq!(zk.ok("get /a"), "x");
+    let file = outcome.stderr.split_once("your text is in ").unwrap().1.split(' ').next().unwrap().trim();
+    assert_eq!(fs::read(file).unwrap(), b"mine\n");
+    fs::remove_file(file).unwrap();
+    outcome.fails(exit::NO_AUTH, &["/a: permission missing", "WRITE"]);
+}

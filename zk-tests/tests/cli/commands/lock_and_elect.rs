@@ -517,3 +517,31 @@ fn only_writes_of_3_4_are_sent_on_request() {
     assert!(requests.contains_key(&OpCode::Create));
     assert!(!requests.contains_key(&OpCode::Create2) && !requests.contains_key(&OpCode::CreateContainer));
 }
+
+#[test]
+fn on_suspend_now_ends_the_command_while_the_session_still_lives() {
+    let (server, zk) = in_memory();
+    let mut running = start_script(&zk, "elect /a --on-suspend now", EXITS_ON_SIGNAL);
+    running.stdout_line();
+
+    server.refuse_connections(true);
+    server.cut_connections();
+    assert_eq!(running.stdout_line(), "signalled");
+    server.refuse_connections(false);
+
+    let Ended { code, stderr, .. } = wait_with_output(running);
+    assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
+    assert!(stderr.contains("leadership lost: the connection is lost; telling the command to end"), "{stderr}");
+}
+
+/// Candidates of other libraries ignore a node with another name, and would lead at the same time.
+#[test]
+fn a_candidate_names_its_node_as_the_chosen_library_does() {
+    let (_server, zk) = in_memory();
+    for (layout, marker) in [("curator-selector", "-lock-"), ("kazoo", "__lock__")] {
+        let outcome = zk.run_words(&["elect", "/a", "--layout", layout, "--", "sh", "-c", "echo $ZK_NODE"]);
+
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        assert!(outcome.stdout_text().contains(marker), "{outcome}");
+    }
+}

@@ -211,3 +211,45 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
         }
     }
 }
+
+#[test]
+fn a_mirror_changes_nothing_if_it_would_delete_the_parent_of_an_ephemeral_node() {
+    let (server, zk) = in_memory();
+    zk.run_with_stdin("multi", "create /a new\ncreate /b old\ncreate /b/locks\ncreate /b/locks/data\n").ok();
+    let _holder = zk.hold_ephemeral("/b/locks/holder");
+    let before = server.dump("/b");
+
+    zk.run("mirror /a /b").fails(exit::CONFLICT, &["/b/locks: the node cannot be deleted", "nothing was changed"]);
+
+    assert_eq!(server.dump("/b"), before);
+}
+
+#[test]
+fn follow_copies_what_changed_while_its_session_was_expired() {
+    let (server, zk) = in_memory();
+    let (target, _) = in_memory();
+    zk.ok("create /a old");
+    let mut live_mirror = zk.start(&format!("mirror /a /a --other {} --follow", target.connect_string()));
+    live_mirror.wait_for_stderr("following");
+
+    // The stopped mirror cannot set a new watch before the change.
+    live_mirror.signal("STOP");
+    server.expire_sessions();
+    zk.ok("create /a/missed");
+    live_mirror.signal("CONT");
+
+    wait_until("the node is copied", || target.get("/a/missed").is_some());
+}
+
+#[test]
+fn a_mirror_deletes_nothing_below_a_node_that_is_unreadable_in_the_source() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /a/closed");
+    zk.set_irreversible_acl("/a/closed", "world:anyone:c");
+    zk.ok("create -p /b/closed/child/grandchild kept");
+    let before = server.dump("/b/closed");
+
+    zk.run("mirror /a /b").fails(exit::NO_AUTH, &["/a/closed"]);
+
+    assert_eq!(server.dump("/b/closed"), before);
+}

@@ -248,3 +248,27 @@ fn a_version_may_be_negative_but_not_the_wildcard() {
         assert_eq!(zk.ok("get /a"), "keep");
     });
 }
+
+#[test]
+fn rm_with_a_version_refuses_several_nodes() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    zk.ok("create /b");
+
+    zk.run("rm --version 0 /a /b").fails(exit::USAGE, &["--version can only be used with a single node"]);
+
+    assert_eq!(zk.ok("ls /"), "a\nb\nzookeeper\n");
+}
+
+#[test]
+fn a_dry_run_of_rm_predicts_the_refusals() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /a/b");
+    let before = server.dump("/");
+
+    zk.run("rm --dry-run /none").fails(exit::NO_NODE, &["/none"]);
+    zk.run("rm --dry-run /a").fails(exit::CONFLICT, &["/a", "children"]);
+    zk.run("rm --dry-run --version 1 /a/b").fails(exit::CONFLICT, &["/a/b", "version"]);
+
+    assert_eq!(server.dump("/"), before);
+}

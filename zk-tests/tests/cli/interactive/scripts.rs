@@ -321,3 +321,22 @@ fn data_gets_a_line_end_only_before_the_output_of_another_command() {
         assert_eq!(zk.run_with_stdin("shell", script).ok(), printed, "{script}");
     }
 }
+
+#[test]
+fn a_script_fails_if_a_closed_output_makes_it_skip_commands() {
+    let (server, zk) = in_memory();
+    // More than a pipe holds, so `get` cannot finish before the pipe is closed.
+    zk.run_with_stdin("create /large -", vec![b'x'; 500_000]).ok();
+    for (rest, code) in [("create /after\n", exit::ERROR), ("\n \n", 0)] {
+        let mut shell = zk.start("shell");
+        drop(shell.stdout.take());
+
+        shell.stdin.as_mut().unwrap().write_all(format!("get /large\n{rest}").as_bytes()).unwrap();
+        shell.close_stdin();
+
+        let Exited { status, stderr } = shell.wait_for_exit();
+        assert_eq!(status.code(), Some(code), "{stderr}");
+        assert_eq!(stderr.contains("the later lines were not run"), code != 0, "{stderr}");
+        assert!(server.get("/after").is_none());
+    }
+}

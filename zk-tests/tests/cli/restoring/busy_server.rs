@@ -306,3 +306,21 @@ fn a_real_server_needs_exactly_the_advised_buffer_limit() {
         }
     }
 }
+
+#[test]
+fn an_export_omits_a_node_whose_acl_the_snapshot_lacks_and_fails() {
+    let outcome = run_offline(&["snapshot", &format!("{MISSING_ACL}/snapshot.7"), "--export"]);
+
+    assert_eq!(outcome.code, Some(exit::ERROR), "{outcome}");
+    assert!(outcome.stderr.contains("/app/job: 1 nodes were left out"), "{outcome}");
+    let nodes: Vec<Value> = serde_json::from_str(outcome.stdout_text()).unwrap();
+    assert_eq!(Vec::from_iter(nodes.iter().map(|node| &node["path"])), ["/", "/app", "/app/kept"]);
+}
+
+#[test]
+fn a_folder_whose_logs_cannot_complete_its_snapshot_is_not_exported() {
+    let copy = changed_copy_of(MISSING_ACL, "partial-snapshot", "rm snapshot.[02] log.*");
+
+    run_offline(&["snapshot", &copy, "--export", "--no-acl"])
+        .fails(exit::ERROR, &["0x7 to 0xb", "only a part of the changes"]);
+}

@@ -110,3 +110,11 @@ fn reconfig_reports_wrong_flags_and_missing_rights() {
     assert_ne!(outcome.code, Some(exit::USAGE), "{outcome}");
     assert!(outcome.stderr.contains("/zookeeper/config"), "{outcome}");
 }
+
+#[test]
+fn digest_refuses_several_lines_without_printing_them() {
+    let outcome = Zk::without_server().run_with_stdin("digest -", "bob:hunter2\neve:hunter3\n");
+
+    assert!(!outcome.stderr.contains("hunter"), "{outcome}");
+    outcome.fails(exit::USAGE, &["expected one line"]);
+}

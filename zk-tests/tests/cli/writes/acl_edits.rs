@@ -441,3 +441,41 @@ fn the_warning_of_acl_set_follows_the_result() {
     assert_eq!(json_lines(result)[0]["set"], 2);
     assert!(warning.starts_with("zk: warning: -R replaces"), "{joined}");
 }
+
+#[test]
+fn an_edit_that_lands_on_a_recreated_node_is_reported() {
+    for option in ["", "-R"] {
+        let (server, zk) = in_memory();
+        zk.ok("create /a");
+        let proxy = proxy_with_reply_hook(server.address(), move |op| {
+            if op == OpCode::GetAcl {
+                zk.run_with_stdin("multi", "delete /a\ncreate /a\n").ok();
+            }
+            ReplyAction::Forward
+        });
+
+        let outcome = Zk::on(proxy.connect_string()).run(&format!("acl add {option} /a ip:10.0.0.1:r"));
+
+        outcome.fails(exit::CONFLICT, &["/a: the node was recreated meanwhile"]);
+    }
+}
+
+#[test]
+fn auth_is_refused_if_the_server_cannot_tell_the_ids_of_the_session() {
+    let server = TestServer::builder().version(Version::V3_5).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    zk.ok("create /a");
+
+    zk.run(&format!("{AUTH_AS_BOB} acl add /a auth::r")).fails(exit::ERROR, &["cannot tell which ids", "before 3.7"]);
+
+    assert_eq!(acl_of(&server, "/a"), ["world:anyone:cdrwa"]);
+}
+
+#[test]
+fn a_dry_run_reports_a_node_whose_acl_the_command_may_not_change() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+    zk.set_irreversible_acl("/a", "world:anyone:r");
+
+    zk.run("acl add --dry-run /a ip:10.0.0.1:r").fails(exit::NO_AUTH, &["/a: permission missing"]);
+}

@@ -262,3 +262,104 @@ fn an_import_whose_new_nodes_are_as_protected_as_their_parents_does_not_warn() {
         assert!(!stderr.contains("is protected"), "{stderr}");
     }
 }
+
+#[test]
+fn overwriting_a_read_only_node_never_shows_its_secret_to_other_clients() {
+    let only_bob = format!("digest:{}:ra", zk_blocking::acl::digest_id("bob", "pw"));
+    let public = ("public", "world:anyone:ra");
+    let secret = ("secret", only_bob.as_str());
+    // Neither ACL allows the write, so the import needs a temporary entry.
+    for ((old_data, old_acl), (new_data, new_acl)) in [(secret, public), (public, secret)] {
+        let (server, anonymous) = in_memory();
+        anonymous.ok(&format!("{AUTH_AS_BOB} create /t {old_data} --acl {old_acl}"));
+        let (sender, reads) = std::sync::mpsc::channel();
+        let proxy = proxy_with_reply_hook(server.address(), move |_| {
+            _ = sender.send(anonymous.run("get /t").stdout_text().to_owned());
+            ReplyAction::Forward
+        });
+        let export = json!([{ "path": "/", "data": new_data, "acl": [new_acl] }]).to_string();
+
+        let line = format!("{AUTH_AS_BOB} import --overwrite /t");
+        stderr_of_success(Zk::on(proxy.connect_string()).run_with_stdin(&line, export));
+
+        let reads = Vec::from_iter(reads.try_iter());
+        assert!(reads.contains(&"public".into()) && !reads.contains(&"secret".into()), "{reads:?}");
+        assert_eq!(server.node("/t").unwrap().data.unwrap(), new_data);
+        assert_eq!(acl_of(&server, "/t"), [new_acl]);
+    }
+}
+
+#[test]
+fn with_kafkas_acl_a_node_below_an_unreadable_parent_is_private() {
+    let (server, zk) = in_memory();
+    let kafka = temp_file("unreadable-parent-kafka", b"zookeeper.set.acl=true\n");
+    zk.ok("create /inbox");
+    zk.set_irreversible_acl("/inbox", "world:anyone:c");
+
+    stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} --client-config {kafka} create /inbox/new secret")));
+
+    assert_eq!(acl_of(&server, "/inbox/new"), [full_access_for("bob")]);
+}
+
+#[test]
+fn an_export_warns_of_a_node_whose_acl_it_cannot_read() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /t/a");
+    // The export reads the ACLs after all data, and that of `/t` first.
+    let mut other_client = Some(zk);
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
+        if let Some(zk) = other_client.take_if(|_| op == OpCode::GetAcl) {
+            zk.set_irreversible_acl("/t/a", "world:anyone:c");
+        }
+        ReplyAction::Forward
+    });
+
+    let stderr = stderr_of_success(Zk::on(proxy.connect_string()).run("export /t"));
+
+    assert!(stderr.contains("/t/a may be protected"), "{stderr}");
+}
+
+#[test]
+fn a_mirror_does_not_copy_a_quota_whose_password_hashes_are_hidden() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a");
+    zk.ok("quota /a --nodes 10");
+    stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} acl set -R /zookeeper/quota/a auth::cdrwa,world:anyone:r")));
+    let before = server.dump("/");
+
+    zk.run("mirror /a /b").fails(exit::NO_AUTH, &["hides hashes", "the quota of /a was not copied"]);
+    assert_eq!(server.dump("/"), before);
+
+    stderr_of_success(zk.run("mirror /a /b --no-acl"));
+    assert_eq!(acl_of(&server, "/zookeeper/quota/b/zookeeper_limits"), ["world:anyone:cdrwa"]);
+}
+
+#[test]
+fn mirror_follow_does_not_copy_a_new_node_whose_password_hashes_are_hidden() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a");
+    let mut live_mirror = zk.start("mirror /a /b --follow");
+    live_mirror.wait_for_stderr("following");
+
+    zk.ok(&format!("{AUTH_AS_BOB} create /a/new --acl auth::cdrwa,world:anyone:r"));
+
+    let Exited { status, stderr } = live_mirror.wait_for_exit();
+    assert_eq!(status.code(), Some(exit::NO_AUTH), "{stderr}");
+    assert!(stderr.contains("/a/new: the server hides hashes"), "{stderr}");
+    assert!(server.get("/b/new").is_none());
+}
+
+#[test]
+fn a_protected_quota_is_reported_by_an_export_and_not_deleted() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a");
+    zk.ok("quota /a --nodes 10");
+    stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} acl set -R /zookeeper/quota/a auth::cdrwa")));
+    let before = server.dump("/");
+
+    let stderr = stderr_of_success(zk.run("export --acl --counters /a"));
+    assert!(stderr.contains("not all quotas could be read"), "{stderr}");
+
+    zk.run("quota /a --delete").fails(exit::NO_AUTH, &["permission missing"]);
+    assert_eq!(server.dump("/"), before);
+}

@@ -388,3 +388,110 @@ fn a_failure_names_its_side_and_server() {
     zk.times_out(&format!("mirror /a /a --other {}", on_closed_port.servers()), exit::CONNECTION, &[&unreachable]);
     on_closed_port.times_out(&format!("mirror /a /a --other {new}"), exit::CONNECTION, &["(source)"]);
 }
+
+/// Returns a server on which `mirror /a /b` first sets the data of `/b`, and then deletes `/b/old`.
+fn with_node_to_delete() -> (TestServer, Zk) {
+    let (server, zk) = in_memory();
+    zk.run_with_stdin("multi", "create /a new\ncreate /b old\ncreate /b/old\n").ok();
+    (server, zk)
+}
+
+#[test]
+fn a_mirror_keeps_a_node_that_changes_just_before_its_deletion() {
+    let (server, zk) = with_node_to_delete();
+    // The `exists` after the write is the last check before the deletion.
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
+        if op == OpCode::Exists && zk.ok("get /b") == "new" {
+            zk.ok("set /b/old theirs");
+        }
+        ReplyAction::Forward
+    });
+
+    Zk::on(proxy.connect_string()).run("mirror /a /b").fails(exit::CONFLICT, &["/b/old"]);
+
+    assert_eq!(server.node("/b/old").unwrap().data.unwrap(), "theirs");
+}
+
+#[test]
+fn a_mirror_fails_if_the_reply_to_a_deletion_is_lost() {
+    let (server, zk) = with_node_to_delete();
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
+        let is_deletion = matches!(op, OpCode::Multi | OpCode::Delete) && zk.ok("ls /b").is_empty();
+        if is_deletion { ReplyAction::Disconnect } else { ReplyAction::Forward }
+    });
+
+    Zk::on(proxy.connect_string()).run("mirror /a /b").fails(exit::CONNECTION, &["/b/old", "connection lost"]);
+}
+
+#[test]
+fn a_copy_fails_if_the_reply_to_a_counter_step_is_lost() {
+    let (server, zk) = in_memory();
+    zk.run_with_stdin("multi", "create /a\ncreate -s /a/n-\ndelete /a/n-0000000000\n").ok();
+    let other = zk_blocking::connect(&server.connect_string()).unwrap();
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
+        let has_advanced = other.exists("/b").wait().unwrap().is_some_and(|stat| stat.cversion > 0);
+        if op == OpCode::Multi && has_advanced { ReplyAction::Disconnect } else { ReplyAction::Forward }
+    });
+
+    let outcome = Zk::on(proxy.connect_string()).run("cp -r /a /b");
+
+    outcome.fails(exit::CONNECTION, &["/b", "sequential numbers may repeat"]);
+}
+
+#[test]
+fn a_mirror_changes_nothing_if_a_hard_quota_has_no_room_for_a_counter_step() {
+    let (server, zk) = server_with_super_user_and_quotas();
+    zk.run_with_stdin("multi", "create /a new\ncreate -s /a/n-\ndelete /a/n-0000000000\ncreate /b old\n").ok();
+    stderr_of_success(zk.run("quota /b --hard-nodes 1"));
+    let before = server.dump("/");
+
+    zk.run("mirror /a /b --no-quotas").fails(exit::ERROR, &["/b: the hard quota has no room"]);
+    assert_eq!(server.dump("/"), before);
+
+    stderr_of_success(zk.run("mirror /a /b --no-quotas --no-counters"));
+    assert_eq!(zk.ok("get /b"), "new");
+}
+
+/// `cp -r /a/b /a` would copy `/a/b/b` onto `/a/b`.
+#[test]
+fn a_copy_never_replaces_its_source_with_a_node_that_appears_meanwhile() {
+    for create_after_request in 1.. {
+        let (server, zk) = in_memory();
+        zk.ok("create -p /a/b source");
+        let mut requests = 0;
+        let proxy = proxy_with_reply_hook(server.address(), move |_| {
+            requests += 1;
+            if requests == create_after_request {
+                zk.ok("create /a/b/b theirs");
+            }
+            ReplyAction::Forward
+        });
+
+        let outcome = Zk::on(proxy.connect_string()).run("cp -r --overwrite /a/b /a");
+
+        assert_eq!(server.node("/a/b").unwrap().data.unwrap(), "source", "{outcome}");
+        // From here on, the node appears after the copy has listed the children.
+        if outcome.code == Some(0) {
+            assert!(create_after_request > 1, "the node never appeared in time");
+            break;
+        }
+        outcome.fails(exit::USAGE, &["/a/b/b", "would replace the source"]);
+    }
+}
+
+#[test]
+fn rm_fails_if_another_client_keeps_the_tree_from_becoming_empty() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /a/0");
+    let other = zk_blocking::connect(&server.connect_string()).unwrap();
+    let mut child = 0;
+    // Each child list is outdated when it arrives.
+    let proxy = proxy_with_reply_hook(server.address(), move |_| {
+        _ = other.delete(&format!("/a/{child}")).wait();
+        child += 1;
+        other.create(&format!("/a/{child}"), &b""[..]).wait().unwrap();
+        ReplyAction::Forward
+    });
+
+    Zk::on(proxy.connect_string()).run("rm -r /a").fails(exit::CONFLICT, &["/a: not empty after"]);
+}

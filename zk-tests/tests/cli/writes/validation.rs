@@ -219,3 +219,13 @@ fn commands_begin_with_a_sync_and_time_out_if_the_server_then_becomes_unreachabl
         outcome.fails(code, &["in time"]);
     }
 }
+
+#[test]
+fn an_import_writes_nothing_if_a_node_comes_before_its_parent() {
+    let (server, zk) = in_memory();
+    let export = json!([{ "path": "/" }, { "path": "/a/b" }, { "path": "/a" }]).to_string();
+
+    zk.run_with_stdin("import /t", export).fails(exit::NO_NODE, &["/t/a/b: the node comes before its parent"]);
+
+    assert!(server.get("/t").is_none());
+}
