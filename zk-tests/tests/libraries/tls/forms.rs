@@ -156,6 +156,14 @@ fn a_self_signed_certificate_is_trusted_when_it_is_among_the_roots() {
     assert_eq!(connect("zk2", trusting(&server).dangerous_without_name_check(), tls_server(&server, None)), Ok(()));
 }
 
+#[test]
+fn the_error_for_a_missing_file_hides_a_password_in_its_name() {
+    let message = build_error(Tls::builder().roots_file(format!("missing.pem -Dssl.trustStorePassword={PASSWORD}")));
+
+    assert!(message.contains("missing.pem -Dssl.trustStorePassword=…"), "{message}");
+    assert!(!leaks_secret(&message, PASSWORD.as_bytes()), "{message}");
+}
+
 /// Returns `text` itself, and copies that are damaged in various ways.
 fn damaged_variants(text: &[u8]) -> Vec<Vec<u8>> {
     // Intact, without the first byte, and doubled.

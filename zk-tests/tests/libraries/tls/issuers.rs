@@ -127,6 +127,52 @@ fn the_newest_crl_of_an_authority_counts_also_after_it_has_expired() {
 }
 
 #[test]
+fn a_server_is_refused_if_no_crl_covers_its_authority() {
+    let [own, other] = ["an authority", "another authority"].map(Authority::new);
+    let options = Tls::builder().roots(own.pem()).roots(other.pem()).revocations(other.revoke([]));
+
+    assert_eq!(connect("zk1", options.clone(), tls_server(&other.issue(["zk1"]), None)), Ok(()));
+    assert_fails(connect("zk1", options, tls_server(&own.issue(["zk1"]), None)), "add its list");
+}
+
+/// An empty CRL of "an authority", made by `openssl ca -gencrl -md sha224`.
+const SHA_224_CRL: &str = "-----BEGIN X509 CRL-----
+MIGwMFgCAQEwCgYIKoZIzj0EAwEwFzEVMBMGA1UEAwwMYW4gYXV0aG9yaXR5Fw0y
+MDAxMDEwMDAwMDBaGA8yMDk5MDEwMTAwMDAwMFqgDjAMMAoGA1UdFAQDAgEBMAoG
+CCqGSM49BAMBA0gAMEUCIQCGlVy2MgTbgElShNPajBi28n5Thym0bRZry2ErM5C+
+qgIgegp/ifsxlhj68CSvZu62HlAQXg1DNnZwHxYzmoD3yZI=
+-----END X509 CRL-----
+";
+
+#[test]
+fn a_crl_with_an_unsupported_signature_algorithm_is_not_skipped() {
+    let authority = Authority::new("an authority");
+    let server = authority.issue(["zk1"]);
+    let options = Tls::builder().roots(authority.pem()).revocations(authority.revoke([]));
+
+    assert_eq!(connect("zk1", options.clone(), tls_server(&server, None)), Ok(()));
+    assert_fails(
+        connect("zk1", options.revocations(SHA_224_CRL), tls_server(&server, None)),
+        "a revocation list has an unsupported signature algorithm",
+    );
+}
+
+#[test]
+fn a_client_with_crls_accepts_at_most_32_intermediate_certificates() {
+    let authority = Authority::new("an authority");
+    let server = authority.issue(["zk1"]);
+    let unrelated = Authority::new("another authority").issue(["other"]);
+    let connect_with_intermediates = |count| {
+        let chain = server.certificates.clone() + &unrelated.certificates.repeat(count);
+        let options = Tls::builder().roots(authority.pem()).revocations(authority.revoke([]));
+        connect("zk1", options, tls_server_from_pem(chain.as_bytes(), server.key.as_bytes(), None))
+    };
+
+    assert_eq!(connect_with_intermediates(32), Ok(()));
+    assert_fails(connect_with_intermediates(33), "more than 32 intermediate certificates");
+}
+
+#[test]
 fn a_pinned_certificate_needs_no_issuer_but_is_still_validated() {
     let authority = Authority::new("an authority");
     let [own, sibling, expired] =

@@ -25,6 +25,7 @@ use zk_proto::{
 use zk_testing::{Authority, Identity};
 
 use self::{pair::*, support::*};
+use crate::secret_search::Printed;
 
 fn authority_and_server_identity(names: [&str; 2]) -> (Authority, Identity) {
     let authority = Authority::new("an authority");
@@ -223,6 +224,52 @@ fn tampered_data_fails_the_link() {
     let failure = pair.run_to_failure();
     assert!(failure.contains("decrypt"), "{failure}");
     assert!(pair.reads.is_empty(), "{:?}", pair.reads);
+}
+
+#[test]
+fn a_link_accepts_no_input_after_a_forged_record_and_reports_that_record() {
+    let mut pair = connected();
+    let link = pair.link();
+    let mut reply = BytesMut::new();
+    pair.submit_and_tamper(1, |bytes| reply = bytes.split());
+    let reply_bytes = reply.len();
+    // The header of a record with 32 bytes of application data.
+    let mut forged = BytesMut::from(&b"\x17\x03\x03\x00\x20"[..]);
+    forged.extend_from_slice(&[0; 32]);
+
+    pair.tls_session.handle_input(link, &mut forged, pair.now);
+    pair.tls_session.handle_input(link, &mut reply, pair.now);
+    pair.tls_session.handle_disconnected(link, pair.now);
+
+    assert!(reply_bytes > 0 && reply.len() == reply_bytes, "{} of {reply_bytes} bytes are left", reply.len());
+    let failure = pair.run_to_failure();
+    assert!(failure.contains("decrypt"), "{failure}");
+    assert!(pair.reads.is_empty(), "{:?}", pair.reads);
+}
+
+#[test]
+fn the_link_fails_at_once_when_the_server_closes_tls() {
+    let mut pair = connected();
+
+    pair.close_tls();
+    pair.run();
+
+    assert_eq!(pair.client_error.as_deref(), Some("TLS: the server has closed the connection"));
+    assert!(!pair.is_connected);
+}
+
+#[test]
+fn debug_output_shows_no_decrypted_bytes() {
+    let mut pair = connected();
+    // The frame is incomplete, so its plaintext stays in the TLS layer.
+    pair.send_unsolicited(&[&1000_u32.to_be_bytes()[..], PASSWORD.as_bytes()].concat());
+    pair.run();
+    let mut printed = Printed::default();
+
+    printed.add_debug(&pair.tls_session);
+
+    assert!(pair.is_connected, "{:?}", pair.client_error);
+    printed.assert_no_leak_of(PASSWORD.as_bytes());
 }
 
 #[test]

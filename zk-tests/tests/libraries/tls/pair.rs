@@ -178,6 +178,12 @@ impl SessionAndServer {
         server_end.tls.as_mut().unwrap().refresh_traffic_keys().unwrap();
     }
 
+    /// Sends the server's `close_notify` alert, but keeps the connection open.
+    pub(crate) fn close_tls(&mut self) {
+        let server_end = self.server_end.as_mut().unwrap();
+        server_end.tls.as_mut().unwrap().send_close_notify();
+    }
+
     /// Makes a request, and changes the server's answer on its way to the client.
     pub(crate) fn submit_and_tamper(&mut self, number: u32, change: impl FnOnce(&mut BytesMut)) {
         self.submit_read(number);

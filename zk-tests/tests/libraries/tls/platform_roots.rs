@@ -46,3 +46,19 @@ fn platform_roots_cannot_be_combined_with_other_roots() {
 
     assert!(matches!(result, Err(TlsError::Contradiction(_))), "{result:?}");
 }
+
+/// The platform's verifier would ignore these options, and so accept a revoked server.
+#[test]
+fn platform_roots_cannot_be_combined_with_revocation_lists_or_other_name_checks() {
+    let crl = zk_testing::Authority::new("an authority").revoke([]);
+    let platform = || Tls::builder().platform_roots();
+
+    for (options, expected) in [
+        (platform().revocations(crl), "revocation lists"),
+        (platform().dangerous_without_name_check(), "without the check of names"),
+        (platform().accept_common_name(), "common names"),
+    ] {
+        let result = options.build();
+        assert!(matches!(result, Err(TlsError::Contradiction(reason)) if reason.contains(expected)), "{result:?}");
+    }
+}

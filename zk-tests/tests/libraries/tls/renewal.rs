@@ -1,5 +1,15 @@
 //! Reloading the TLS files on request, and the metric of the certificate's expiry.
 
+use std::{
+    fmt,
+    sync::{Arc, Mutex},
+};
+
+use rustls::{
+    crypto::{CryptoProvider, KeyProvider},
+    pki_types::PrivateKeyDer,
+    sign::SigningKey,
+};
 use zk_blocking::Wait;
 use zk_proto::{
     client::{Builder, Client},
@@ -9,7 +19,7 @@ use zk_proto::{
 use zk_settings::Settings;
 use zk_testing::{Authority, TestServer};
 
-use crate::tls::support::*;
+use crate::tls::{pair::*, support::*};
 
 /// When the certificates of `Authority::issue_expired` and `Authority::issue` expire.
 const YEAR_2000: u64 = 946_684_800;
@@ -67,6 +77,52 @@ fn reload_returns_the_error_that_a_connection_has_already_counted() {
     assert_eq!(tls.reload_failures(), 1);
     roots.write(authority.pem());
     tls.reload().unwrap();
+}
+
+/// Runs an action when it next loads a key, which is in the middle of a reload.
+struct KeyLoadHook(Mutex<Option<Box<dyn FnOnce() + Send>>>);
+
+impl fmt::Debug for KeyLoadHook {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyLoadHook")
+    }
+}
+
+impl KeyProvider for KeyLoadHook {
+    fn load_private_key(&self, key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, rustls::Error> {
+        let action = self.0.lock().unwrap().take();
+        if let Some(action) = action {
+            action();
+        }
+        provider().key_provider.load_private_key(key)
+    }
+}
+
+#[test]
+fn a_slow_reload_does_not_replace_the_roots_of_a_later_one() {
+    static HOOK: KeyLoadHook = KeyLoadHook(Mutex::new(None));
+    let [first, second, third] = ["first", "second", "third"].map(Authority::new);
+    let client = first.issue(["a client"]);
+    let roots = Arc::new(TempFile::new("overtaken-roots", first.pem()));
+    let hooked = CryptoProvider { key_provider: &HOOK, ..CryptoProvider::clone(&provider()) };
+    let options = Tls::builder().roots_file(&roots.path).identity(&client.certificates, &client.key);
+    let tls = options.provider(Arc::new(hooked)).build().unwrap();
+    let later_reload = {
+        let (tls, roots, pem) = (tls.clone(), roots.clone(), third.pem());
+        move || {
+            roots.write(pem);
+            tls.reload().unwrap();
+        }
+    };
+    *HOOK.0.lock().unwrap() = Some(Box::new(later_reload));
+
+    roots.write(second.pem());
+    tls.reload().unwrap();
+
+    // With an unusable file, a connection uses the roots that the reloads have left.
+    roots.write("");
+    assert_eq!(connect_with("zk1", &tls, tls_server(&third.issue(["zk1"]), None)), Ok(()));
+    assert_fails(connect_with("zk1", &tls, tls_server(&second.issue(["zk1"]), None)), "UnknownIssuer");
 }
 
 #[test]

@@ -148,6 +148,62 @@ fn encrypted_pem_keys_are_read() {
 }
 
 #[test]
+fn a_truncated_encrypted_key_is_not_blamed_on_its_password() {
+    let key = String::from_utf8(read_fixture("traditional-aes256.key")).unwrap();
+    // Without four Base64 digits, the ciphertext is no longer a whole number of blocks.
+    let start = key.find("\n\n").unwrap() + 2;
+    let key = [&key[..start], &key[start + 4..]].concat();
+    let options = trusting_fixture_root().identity(read_fixture("client.pem"), key).key_password(PASSWORD);
+
+    assert_fails(connect("zk1", options, mutual_tls_server()), "damaged or truncated");
+}
+
+const SELF_SIGNED_CERTIFICATE: &str = "-----BEGIN CERTIFICATE-----
+MIIBHjCBxQIUKS2Iu8obewhlAqaHj+AwxqqCJKYwCgYIKoZIzj0EAwIwETEPMA0G
+A1UEAwwGY2xpZW50MCAXDTI3MDEwMzEwMzUyMFoYDzIxMjYxMjEwMTAzNTIwWjAR
+MQ8wDQYDVQQDDAZjbGllbnQwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAAS5MTQr
+nqm2cg6zJGQ9IIg4vG+UYrpcE5BYrKiH5HNo46SVNzItDXM0RKFPysrbbcunUPGG
+B1UESfIBqDLHe2gAMAoGCCqGSM49BAMCA0gAMEUCIQCBeA/HNSF3MhBW0OYjwlOs
+cfe86o1RYCqX4r6SrUFGygIgTBP6fbKa0mVnJL4Qr3V1a8TV9qG+fqhcrwHaIu4s
+ZHY=
+-----END CERTIFICATE-----
+";
+
+/// That certificate's key, encrypted by `openssl pkey -traditional` with AES-128 and AES-192.
+const KEYS_WITH_SHORTER_AES: [&str; 2] = [
+    "-----BEGIN EC PRIVATE KEY-----
+Proc-Type: 4,ENCRYPTED
+DEK-Info: AES-128-CBC,0482A0D33C3DE33B3799A56A9F5D95E5
+
+jx9c5i0YvARZXvAbWeHG4Rng1kTUHflH3/PIh2CGAjebyZAygV747Rg+S8lYYpAh
+7l9NzVEtj4tJx/80stbOx3CS3q7nKsPDqFtvi5NKMkznZMek5EA48DpVlvWY1x/D
+TVhBD5stgXFdexxCCAEFQmU9Shzexj4PkA9N9JLjTDY=
+-----END EC PRIVATE KEY-----
+",
+    "-----BEGIN EC PRIVATE KEY-----
+Proc-Type: 4,ENCRYPTED
+DEK-Info: AES-192-CBC,99562C5E83B86C33F7662C17BC2AD40B
+
+hG3l/XqnAkfuJSiDz0iDMGaKhJUPZ7QqevYCQHv0PunXBpenbc8dhT1qMRdfn3qr
+NGwagdOvcc6ur9Wy6q5hY3zYo3EfB1SeI7C/Tz+W65VPqMZTj/9kN2KsLvb0WR9y
+OkMoPFOC7+BgKhcrN9q4me/HJEACk8ABCKWxvG4UcAk=
+-----END EC PRIVATE KEY-----
+",
+];
+
+#[test]
+fn traditional_keys_are_read_with_aes_128_and_aes_192() {
+    for key in KEYS_WITH_SHORTER_AES {
+        let options = trusting_fixture_root().identity(SELF_SIGNED_CERTIFICATE, key).key_password(PASSWORD);
+
+        // `build` checks that the decrypted key matches the certificate.
+        let result = options.build();
+
+        assert!(result.is_ok(), "{key}: {result:?}");
+    }
+}
+
+#[test]
 fn a_pem_store_with_an_encrypted_key_is_read_in_every_common_form() {
     for name in ["pkcs8-sha1-des3.key", "traditional-aes256.key"] {
         for (form, text) in
@@ -284,6 +340,18 @@ fn the_hash_identifier_of_pbkdf2_may_omit_its_null_parameter() {
     assert_fails(
         connect_with_edited_store(&sha_256, &encode(Tag::Sequence, &hmac(12))),
         "1.2.840.113549.2.12 is not supported",
+    );
+}
+
+#[test]
+fn a_store_with_an_unsupported_mac_is_not_read_unverified() {
+    // The OID 2.16.840.1.101.3.4.2.`last` in DER: 1 is SHA-256, and 5 is SHA-512/224.
+    let hash = |last: u8| [b"\x06\x09\x60\x86\x48\x01\x65\x03\x04\x02", &[last][..]].concat();
+    let edited = replace_der_values(&read_fixture("openssl-default.p12"), &hash(1), &hash(5)).unwrap();
+
+    assert_fails(
+        connect_with_key_store(KeyStore::bytes(edited).password(PASSWORD)),
+        "2.16.840.1.101.3.4.2.5 is not supported",
     );
 }
 
