@@ -104,3 +104,38 @@ fn a_lock_survives_a_write_burst_if_the_minimum_window_suits_the_server() {
         );
     }
 }
+
+/// The `addWatch` could replace the watch that the read sets.
+#[test]
+fn a_holders_read_overtakes_a_requeued_add_watch_unless_that_is_for_its_node() {
+    for is_for_its_node in [true, false] {
+        let script = async |env: TestEnv| {
+            env.connect().await;
+            let guard = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+            let send_reads = |count: usize| Vec::from_iter((0..count).map(|_| env.client.exists("/").send()));
+            // Widen the window, so that all requests below are in flight together.
+            for read in send_reads(2_000) {
+                read.await.unwrap();
+            }
+            let earlier_requests = env.requests().len();
+
+            // The server refuses `whoAmI` and disconnects, so the client queues the others again.
+            // The next connection's window is small, so the `addWatch` stays queued for a while.
+            let _refused = env.client.who_am_i().send();
+            let _reads = send_reads(200);
+            let path = if is_for_its_node { guard.path() } else { "/other" };
+            let _watcher = env.client.add_watch(path, AddWatchMode::Persistent).send();
+            env.wait_for_retries().await;
+
+            let ops = env.requests().into_iter().skip(earlier_requests).map(|request| request.op);
+            let ops = Vec::from_iter(ops.filter(|op| matches!(op, OpCode::AddWatch | OpCode::GetData)));
+            let expected = if is_for_its_node {
+                [OpCode::AddWatch, OpCode::AddWatch, OpCode::GetData]
+            } else {
+                [OpCode::AddWatch, OpCode::GetData, OpCode::AddWatch]
+            };
+            assert!(ops.starts_with(&expected), "{path}: {ops:?}");
+        };
+        run_unconnected(Version::V3_5, |builder| builder, script);
+    }
+}
