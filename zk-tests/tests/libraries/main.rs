@@ -6,7 +6,6 @@ mod dns_srv;
 mod embedding;
 #[cfg(feature = "foreign")]
 mod foreign;
-mod locks;
 #[cfg(feature = "foreign")]
 mod peers;
 mod pump;
@@ -20,7 +19,6 @@ mod slow_loops;
 mod storage;
 mod tls;
 mod tower_balance;
-mod transactions;
 mod virtual_server;
 
 #[cfg(not(feature = "foreign"))]

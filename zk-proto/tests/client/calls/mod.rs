@@ -14,6 +14,8 @@ mod lost_bursts;
 mod quorum_sync;
 mod request_timeout;
 mod requests;
+#[cfg(feature = "test-hooks")]
+mod transactions;
 mod unpolled;
 mod watchers;
 mod write_opcodes;

@@ -16,6 +16,8 @@ mod guarded_work;
 #[cfg(feature = "test-hooks")]
 mod handover;
 #[cfg(feature = "test-hooks")]
+mod holder_reads;
+#[cfg(feature = "test-hooks")]
 mod keeper;
 #[cfg(feature = "test-hooks")]
 mod lagging_servers;

@@ -213,3 +213,24 @@ fn a_lock_whose_layout_follows_its_prefix_has_the_layouts_names_and_waits_for_bo
         });
     }
 }
+
+/// Other contenders would take the digit for a part of the sequence number.
+#[test]
+fn a_node_prefix_must_not_end_with_a_digit() {
+    use zk_proto::{path::PathErrorReason, request::InvalidRequest};
+
+    run(async |env| {
+        let errors = |prefix: &str| {
+            let lock = Lock::new(&env.client, "/lock").unwrap().node_prefix(prefix);
+            let election = LeaderLatch::new(&env.client, "/election").unwrap().node_prefix(prefix);
+            [lock.err(), election.err()]
+        };
+
+        for error in errors("host1") {
+            let Some(Error::Invalid(invalid)) = error else { panic!("{error:?}") };
+            let InvalidRequest::Path(error) = *invalid else { panic!("{invalid:?}") };
+            assert_eq!(error.reason(), PathErrorReason::EndsLikeNumber);
+        }
+        assert_eq!(errors("host1-"), [None, None]);
+    });
+}

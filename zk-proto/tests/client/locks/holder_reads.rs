@@ -1,4 +1,4 @@
-//! The place of a lock holder's read in the send queue, and the prefixes of contenders.
+//! The place of a lock holder's read in the send queue.
 //!
 //! A holder reads and watches its node ahead of the client's backlog. It must not overtake a
 //! `removeWatches` or `addWatch` for that node, which would remove or replace the holder's watch.
@@ -8,11 +8,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use zk_proto::{
     Limits,
-    client::{Builder, Client, Error},
+    client::{Builder, Client},
     code::{AddWatchMode, OpCode},
-    path::PathErrorReason,
-    recipes::{LeaderLatch, Lock, LockGuard, Loss},
-    request::InvalidRequest,
+    recipes::{Lock, LockGuard, Loss},
 };
 use zk_testing::tokio::Cluster;
 
@@ -94,23 +92,4 @@ async fn a_holder_overtakes_a_queued_add_watch_unless_that_is_for_its_node() {
 
         assert_eq!(holder_overtakes(&cluster).await, may_overtake, "{path}");
     }
-}
-
-/// Other contenders would take the digit for a part of the sequence number.
-#[tokio::test(start_paused = true)]
-async fn a_node_prefix_must_not_end_with_a_digit() {
-    let cluster = Cluster::new();
-    let client = cluster.connect().await.unwrap();
-    let errors = |prefix: &str| {
-        let lock = Lock::new(&client, "/lock").unwrap().node_prefix(prefix);
-        let election = LeaderLatch::new(&client, "/election").unwrap().node_prefix(prefix);
-        [lock.err(), election.err()]
-    };
-
-    for error in errors("host1") {
-        let Some(Error::Invalid(invalid)) = error else { panic!("{error:?}") };
-        let InvalidRequest::Path(error) = *invalid else { panic!("{invalid:?}") };
-        assert_eq!(error.reason(), PathErrorReason::EndsLikeNumber);
-    }
-    assert_eq!(errors("host1-"), [None, None]);
 }
