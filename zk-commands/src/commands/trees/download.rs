@@ -91,9 +91,6 @@ impl WrittenNode {
 
 impl Download {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        if self.directory.as_os_str().is_empty() {
-            return Err(Failure::usage("the name of the directory is empty"));
-        }
         if !self.overwrite && fs::read_dir(&self.directory).is_ok_and(|mut entries| entries.next().is_some()) {
             let message = "the directory is not empty (--overwrite replaces its files)";
             return Err(Failure::new(Exit::Conflict, message).about(self.directory.display()));
