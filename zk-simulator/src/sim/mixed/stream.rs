@@ -9,6 +9,8 @@
 //! *resync* lasts from the client's `Resync` event until that read. Afterwards, the watch only has
 //! to report the changes that are newer than the read.
 
+use std::collections::BTreeSet;
+
 use zk_proto::{Zxid, path, session::WatchedEventKind};
 
 use crate::sim::check::exceptions::Exception;
@@ -172,17 +174,13 @@ impl EventSequenceChecker {
     /// have exceptions.
     fn check_is_due(&mut self, event: &ReportedEvent, oracle: &Oracle) -> Result<(), Violation> {
         let positions = self.positions_after(event);
-        if !positions.is_empty() {
+        // If the event is due nowhere, any position that remains takes it for a duplicate.
+        let is_due = self.positions.iter().filter_map(|at| self.expected.get(*at)).any(|due| event.matches(due));
+        if is_due || oracle.allow_if(!positions.is_empty(), Exception::RepeatedChildEvent) {
             self.positions = positions;
             return Ok(());
         }
-        let is_child_event = event.kind == WatchedEventKind::NodeChildrenChanged;
-        let mut previous = self.positions.iter().filter_map(|position| self.expected.get(position.checked_sub(1)?));
-        let is_repeated = is_child_event && previous.any(|expected| event.matches(expected));
-        if oracle.allow_if(is_repeated, Exception::RepeatedChildEvent) {
-            return Ok(());
-        }
-        let may_be_late_child_event = is_child_event && event.zxid.is_none();
+        let may_be_late_child_event = event.kind == WatchedEventKind::NodeChildrenChanged && event.zxid.is_none();
         if oracle.allow_if(may_be_late_child_event && self.allows_late_child_event, Exception::LateChildEvent) {
             self.allows_late_child_event = false;
             return Ok(());
@@ -193,7 +191,19 @@ impl EventSequenceChecker {
     /// Returns the positions at which the watch may be after this event, in ascending order.
     fn positions_after(&self, event: &ReportedEvent) -> Vec<usize> {
         let matches_at = |index: usize| self.expected.get(index).is_some_and(|expected| event.matches(expected));
-        self.positions.iter().filter(|position| matches_at(**position)).map(|position| position + 1).collect()
+        // A change of a node's children may be reported twice if the server has both a recursive
+        // watch and a watch on the node itself.
+        let may_be_duplicate = event.kind == WatchedEventKind::NodeChildrenChanged;
+        let mut positions = BTreeSet::new();
+        for &position in &self.positions {
+            if matches_at(position) {
+                positions.insert(position + 1);
+            }
+            if may_be_duplicate && position > 0 && matches_at(position - 1) {
+                positions.insert(position);
+            }
+        }
+        positions.into_iter().collect()
     }
 
     fn unexpected_event(&self, event: &ReportedEvent) -> Violation {
