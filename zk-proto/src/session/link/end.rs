@@ -6,7 +6,7 @@ use super::phase::Phase;
 use crate::session::{
     Session,
     ephemerals::Ephemerals,
-    error::{DisconnectReason, End, RequestError, Sent},
+    error::{End, RequestError, Sent},
     event::{Event, State},
     requests::entry::{Entry, Owner},
 };
@@ -16,17 +16,11 @@ impl<T, W: Clone> Session<T, W> {
         // If the reply to `closeSession` is lost, the next server reports the session as expired.
         // So an expiry during a close counts as that close.
         let end = if self.closing.is_some() && end == End::Expired { End::Closed } else { end };
-        let is_lost = matches!(end, End::Expired | End::Rejected);
-        // The report on a lost session starts from its last disconnect. If the link is still open,
-        // there is none yet, so record one first.
-        if is_lost && matches!(self.phase, Phase::Ready(_)) {
-            self.record_link_end(&DisconnectReason::Hangup);
-        }
         self.history.record_session_end(end, self.now);
         let old_phase = self.enter(Phase::Ended(end));
         self.fail_pending_requests(old_phase, end);
         self.stats.note_outage_end(self.now);
-        if is_lost {
+        if matches!(end, End::Expired | End::Rejected) {
             self.stats.expired += 1;
         }
         self.clear_session_state();
