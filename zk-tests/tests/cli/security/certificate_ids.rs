@@ -84,3 +84,21 @@ fn a_subject_in_the_order_of_openssl_causes_a_warning() {
         assert_eq!(outcome.stderr.contains("zk x509 FILE"), is_warned, "{subject}: {outcome}");
     }
 }
+
+/// An ACL with a guessed id would lock the certificate's holder out.
+#[test]
+fn a_subject_with_an_unreadable_attribute_type_gives_no_id() {
+    /// The DER of the OID 2.5.4.10, which is the type `O`.
+    const ORGANIZATION: [u8; 5] = [0x06, 0x03, 0x55, 0x04, 0x0A];
+    if without_openssl() {
+        return;
+    }
+    let mut der = certificate("/O=Lab/CN=app", "DER");
+    // The subject follows the issuer. With its high bit set, the OID's last number has no end.
+    let start = der.windows(ORGANIZATION.len()).rposition(|bytes| bytes == ORGANIZATION).unwrap();
+    der[start + ORGANIZATION.len() - 1] |= 0x80;
+
+    let outcome = Zk::without_server().run_with_stdin("x509 -", der);
+
+    outcome.fails(exit::ERROR, &["unsupported encoding"]);
+}

@@ -279,3 +279,17 @@ fn a_real_server_accepts_what_the_java_client_connects_with() {
         assert_served(&server, host, &options);
     }
 }
+
+#[test]
+fn crls_without_a_number_are_ordered_by_their_time() {
+    let [older_empty, newer_revoking] = pem_objects("unnumbered-lists.pem").try_into().unwrap();
+    let is_revoked_by = |lists: &[&str]| {
+        let options = Tls::builder().roots_file(fixture_path("unnumbered-root.pem")).revocations(lists.concat());
+        let certificate = read_fixture("server-of-unnumbered-root.pem");
+        is_refused_as_revoked(options, tls_server_from_pem(&certificate, &read_fixture("server.key"), None))
+    };
+
+    assert!(!is_revoked_by(&[&older_empty]));
+    assert!(is_revoked_by(&[&older_empty, &newer_revoking]));
+    assert!(is_revoked_by(&[&newer_revoking, &older_empty]));
+}
