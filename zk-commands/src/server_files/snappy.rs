@@ -148,4 +148,13 @@ mod tests {
         let claims_much = [header(), vec![0, 0, 0, 6, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F, 0]].concat();
         assert!(read(&claims_much).is_err());
     }
+
+    #[test]
+    fn a_block_above_the_limit_is_refused_before_it_is_read() {
+        let length = i32::try_from(BLOCK_LIMIT_BYTES + 1).unwrap();
+
+        let error = read(&[header(), length.to_be_bytes().into()].concat()).unwrap_err();
+
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+    }
 }

@@ -282,3 +282,36 @@ fn a_download_does_not_take_an_empty_name_for_the_current_directory() {
     Outcome::of(command.current_dir(&folder).output().unwrap()).fails(exit::USAGE, &["<DIR>"]);
     assert_eq!(fs::read(folder.join("file")).unwrap(), b"old");
 }
+
+/// With a POSIX ACL, the group bits of the mode hold the ACL's mask. Without the ACL, they would
+/// open the file to its group.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_replaced_file_keeps_its_posix_acl() {
+    use rustix::fs::{XattrFlags, getxattr, setxattr};
+    const NAME: &str = "system.posix_acl_access";
+    const NO_ID: u32 = u32::MAX;
+    // Tag, permissions and id: the owner and the user 1 may read, the group and others may not.
+    let entries: [(u16, u16, u32); 5] =
+        [(0x01, 6, NO_ID), (0x02, 4, 1), (0x04, 0, NO_ID), (0x10, 4, NO_ID), (0x20, 0, NO_ID)];
+    let mut acl = 2_u32.to_le_bytes().to_vec();
+    for (tag, permissions, id) in entries {
+        acl.extend([&tag.to_le_bytes()[..], &permissions.to_le_bytes(), &id.to_le_bytes()].concat());
+    }
+    let (_server, zk) = in_memory();
+    zk.ok("create -p /t/file new");
+    let folder = folder_with_files("download-posix-acl", &[("file", b"old")]);
+    let file = folder.join("file");
+    if let Err(error) = setxattr(&file, NAME, &acl, XattrFlags::empty()) {
+        // Not `skip::without`, which fails in CI: no package can add ACLs to a file system.
+        _ = writeln!(std::io::stderr(), "skipped a_replaced_file_keeps_its_posix_acl: {error}");
+        return;
+    }
+
+    zk.ok(&format!("download --overwrite /t {}", folder.display()));
+
+    let mut kept = [0; 100];
+    let length = getxattr(&file, NAME, &mut kept[..]).unwrap();
+    assert_eq!(kept[..length], acl);
+    assert_eq!(fs::read(file).unwrap(), b"new");
+}

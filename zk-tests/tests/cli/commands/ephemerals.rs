@@ -149,6 +149,18 @@ fn a_lost_connection_is_reported_and_the_node_stays() {
 }
 
 #[test]
+fn an_outage_beyond_the_session_timeout_is_reported_before_any_server_answers() {
+    let (server, zk) = in_memory();
+    let mut holder = zk.start("--session-timeout 4s create -e /a");
+    holder.stdout_line();
+
+    server.refuse_connections(true);
+    server.cut_connections();
+
+    holder.wait_for_stderr("still cut off, /a may be gone");
+}
+
+#[test]
 fn every_command_closes_its_session() {
     let (server, zk) = in_memory();
     zk.ok("create /a");

@@ -253,3 +253,35 @@ fn a_mirror_deletes_nothing_below_a_node_that_is_unreadable_in_the_source() {
 
     assert_eq!(server.dump("/b/closed"), before);
 }
+
+#[test]
+fn follow_compares_again_if_the_parent_of_a_change_is_missing_in_the_target() {
+    let (server, zk) = in_memory();
+    zk.ok("create -p /a/parent/old");
+    let mut live_mirror = zk.start("mirror /a /b --follow");
+    live_mirror.wait_for_stderr("following");
+    zk.ok("rm -r /b/parent");
+
+    zk.ok("create /a/parent/new");
+
+    live_mirror.wait_for_stderr("following");
+    assert_eq!(server.children("/b/parent").unwrap(), ["new", "old"]);
+}
+
+#[test]
+#[ignore = "waits twice for 8 s; the nightly run has it"]
+fn follow_copies_what_changed_while_the_source_was_unreadable() {
+    const AS_BOB: &str = "--auth digest:bob:pw";
+    let (server, zk) = in_memory();
+    zk.ok("create /a old");
+    let mut live_mirror = zk.start("mirror /a /b --no-acl --follow");
+    live_mirror.wait_for_stderr("following");
+    zk.ok(&format!("{AS_BOB} acl set /a auth::cdrwa"));
+    zk.ok(&format!("{AS_BOB} set /a new"));
+    live_mirror.wait_for_stderr("lack the permission to read");
+
+    zk.run(&format!("{AS_BOB} acl set /a world:anyone:cdrwa")).warns(&["/a is protected"]);
+
+    live_mirror.wait_for_stderr("following");
+    assert_eq!(server.node("/b").unwrap().data.unwrap(), "new");
+}

@@ -83,6 +83,8 @@ fn rm_in_the_shell_refuses_a_missing_path_with_an_operator_before_an_existing_on
         "rm -r /app/tmp; ls /app",
         "rm -rf /app/tmp ; ls /app",
         "rm -r /a;ls /b",
+        // No node can have the name that contains this private-use character.
+        "rm -r /a\u{e000}; ls /b",
         "rm -r /a ;ls /b",
         "rm -r /a&&ls /b",
         "rm -r /a && ls /b",

@@ -479,3 +479,32 @@ fn a_dry_run_reports_a_node_whose_acl_the_command_may_not_change() {
 
     zk.run("acl add --dry-run /a ip:10.0.0.1:r").fails(exit::NO_AUTH, &["/a: permission missing"]);
 }
+
+#[test]
+fn an_edit_keeps_the_last_entry_if_another_client_removes_the_rest_meanwhile() {
+    for option in ["", "-R"] {
+        for change_after_read in 1.. {
+            let (server, zk) = in_memory();
+            zk.ok("create /a --acl world:anyone:ra,ip:127.0.0.1:ra");
+            let mut reads = 0;
+            let proxy = proxy_with_reply_hook(server.address(), move |op| {
+                reads += usize::from(op == OpCode::GetAcl);
+                if op == OpCode::GetAcl && reads == change_after_read {
+                    zk.ok("acl set /a world:anyone:ra");
+                }
+                ReplyAction::Forward
+            });
+
+            let outcome = Zk::on(proxy.connect_string()).run(&format!("acl remove {option} /a world:anyone:ra"));
+
+            // From here on, the command has finished before the other client's change.
+            if outcome.code == Some(0) {
+                assert!(change_after_read > 1, "the ACL never changed in time");
+                assert_eq!(acl_of(&server, "/a"), ["ip:127.0.0.1:ra"]);
+                break;
+            }
+            outcome.fails(exit::USAGE, &["/a: the ACL would grant no permission"]);
+            assert_eq!(acl_of(&server, "/a"), ["world:anyone:ra"]);
+        }
+    }
+}

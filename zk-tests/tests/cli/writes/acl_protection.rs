@@ -363,3 +363,31 @@ fn a_protected_quota_is_reported_by_an_export_and_not_deleted() {
     zk.run("quota /a --delete").fails(exit::NO_AUTH, &["permission missing"]);
     assert_eq!(server.dump("/"), before);
 }
+
+/// Otherwise the export could combine secret data with an ACL that never applied to it.
+#[test]
+fn an_export_rereads_a_node_whose_acl_changes_and_gives_up_if_it_keeps_changing() {
+    for (changes, is_exported) in [(2, true), (usize::MAX, false)] {
+        let (server, zk) = in_memory();
+        zk.ok("create /t");
+        let other = zk_blocking::connect(&server.connect_string()).unwrap();
+        let mut changed = 0;
+        let proxy = proxy_with_reply_hook(server.address(), move |op| {
+            if matches!(op, OpCode::GetData | OpCode::MultiRead) && changed < changes {
+                changed += 1;
+                other.set_data("/t", changed.to_string().as_bytes()).wait().unwrap();
+                other.set_acl("/t", &Acl::open()).wait().unwrap();
+            }
+            ReplyAction::Forward
+        });
+
+        let outcome = Zk::on(proxy.connect_string()).run("export --acl /t");
+
+        if is_exported {
+            assert_eq!(serde_json::from_str::<Value>(outcome.stdout_text()).unwrap()[0]["data"], "2", "{outcome}");
+        } else {
+            assert_eq!(outcome.code, Some(exit::CONFLICT), "{outcome}");
+            assert!(!outcome.stdout_text().contains("world:anyone"), "{outcome}");
+        }
+    }
+}

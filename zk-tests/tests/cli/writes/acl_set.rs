@@ -180,3 +180,38 @@ fn writes_in_flight_at_a_disconnect_are_all_counted() {
     assert_eq!(outcome.code, Some(0), "{outcome}");
     assert_eq!(json_lines(outcome.stdout_text())[0]["set"], json!(301), "{outcome}");
 }
+
+#[test]
+fn a_write_is_resent_after_each_lost_reply_but_only_three_times() {
+    for (lost_replies, code) in [(3, 0), (4, exit::CONNECTION)] {
+        let (server, zk) = in_memory();
+        zk.ok("create /a");
+        let mut writes = 0;
+        let proxy = proxy_with_reply_hook(server.address(), move |op| {
+            writes += usize::from(op == OpCode::SetAcl);
+            if op == OpCode::SetAcl && writes <= lost_replies { ReplyAction::Disconnect } else { ReplyAction::Forward }
+        });
+
+        let outcome = Zk::on(proxy.connect_string()).run("acl set /a world:anyone:ra");
+
+        assert_eq!(outcome.code, Some(code), "{outcome}");
+        assert_eq!(server.requests()[&OpCode::SetAcl], 4);
+    }
+}
+
+/// The new ACL grants `READ`, so a refused read is no evidence that the node has it.
+#[test]
+fn a_lost_write_stays_in_doubt_if_another_client_makes_the_node_unreadable() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a");
+    let mut other_client = Some(zk);
+    let proxy = proxy_with_reply_hook(server.address(), move |op| {
+        let Some(zk) = other_client.take_if(|_| op == OpCode::SetAcl) else { return ReplyAction::Forward };
+        zk.set_irreversible_acl("/a", "world:anyone:c");
+        ReplyAction::Disconnect
+    });
+
+    let outcome = Zk::on(proxy.connect_string()).run("acl set -R /a world:anyone:ra");
+
+    outcome.fails(exit::CONNECTION, &["0 nodes have the new ACL; 1 more may have it"]);
+}

@@ -495,3 +495,55 @@ fn rm_fails_if_another_client_keeps_the_tree_from_becoming_empty() {
 
     Zk::on(proxy.connect_string()).run("rm -r /a").fails(exit::CONFLICT, &["/a: not empty after"]);
 }
+
+#[test]
+fn set_with_create_retries_and_then_fails_if_another_client_creates_and_deletes_the_node() {
+    for (interferences, code) in [(1, 0), (usize::MAX, exit::CONFLICT)] {
+        let (server, _) = in_memory();
+        let other = zk_blocking::connect(&server.connect_string()).unwrap();
+        let mut created = 0;
+        // The node is missing at each `setData`, and exists at each create.
+        let proxy = proxy_with_reply_hook(server.address(), move |op| {
+            match op {
+                OpCode::SetData if created < interferences => {
+                    created += 1;
+                    other.create("/a", &b"theirs"[..]).wait().unwrap();
+                }
+                OpCode::Create | OpCode::Create2 => other.delete("/a").wait().unwrap_or_default(),
+                _ => {}
+            }
+            ReplyAction::Forward
+        });
+
+        let outcome = Zk::on(proxy.connect_string()).run("set --create /a mine");
+
+        assert_eq!(outcome.code, Some(code), "{outcome}");
+        assert_eq!(outcome.stderr.contains("keep creating and deleting"), code != 0, "{outcome}");
+    }
+}
+
+/// Before 3.8.4, `exists` gives the version of a node that the command may not read.
+#[test]
+fn an_import_overwrites_a_write_only_node_if_the_server_shows_its_version() {
+    let server = TestServer::builder().version(Version::V3_8).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    zk.ok("create /t old");
+    zk.set_irreversible_acl("/t", "world:anyone:w");
+
+    stderr_of_success(zk.run_with_stdin("import --overwrite /t", r#"[{"path":"/","data":"new"}]"#));
+
+    assert_eq!(server.node("/t").unwrap().data.unwrap(), "new");
+}
+
+#[test]
+fn an_import_skips_numbers_rather_than_repeat_them_if_it_cannot_read_a_counter() {
+    let server = TestServer::builder().version(Version::V3_8).start().unwrap();
+    let zk = Zk::on(server.connect_string());
+    zk.run_with_stdin("multi", "create /t\ncreate /t/a\ncreate /t/b\n").ok();
+    zk.set_irreversible_acl("/t", "world:anyone:cdw");
+
+    stderr_of_success(zk.run_with_stdin("import --overwrite /t", r#"[{"path":"/","counter":5}]"#));
+
+    // The counter was at 2, and the import has advanced it by all five steps.
+    assert_eq!(zk.ok("create -s /t/n- --acl world:anyone:r"), "/t/n-0000000007\n");
+}
