@@ -246,3 +246,8 @@ fn data_accepts_arguments_that_need_inference_or_coercion() {
     let host = String::from("host-7");
     let _lock = Lock::new(&client, "/h").unwrap().data(host.as_ref()).data(&Arc::new(vec![7]));
 }
+
+#[test]
+fn a_read_write_lock_names_its_path() {
+    run(async |env| assert_eq!(RwLock::new(&env.client, "/a").unwrap().path(), "/a"));
+}

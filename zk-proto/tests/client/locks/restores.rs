@@ -101,3 +101,21 @@ fn a_resumed_session_keeps_the_lock_that_it_has_inherited() {
         assert_eq!(env.ephemerals(), [guard.path()]);
     });
 }
+
+/// Both lease nodes have the same number, so the later holder counts the other by its `czxid`.
+#[test]
+fn restored_leases_are_all_kept_with_an_exhausted_sequence_counter() {
+    run(async |env| {
+        ensure_path(&env.other_client, "/s/leases", None).await.unwrap();
+        env.set_sequence("/s/leases", i32::MAX);
+        let semaphore = Semaphore::new(&env.client, "/s", 2).unwrap();
+        let leases = [semaphore.acquire().await.unwrap(), semaphore.acquire().await.unwrap()];
+
+        env.restore(env.backup());
+        env.server().begin_epoch();
+        env.let_old_clients_reconnect();
+        env.wait_for_retries().await;
+
+        assert_eq!(leases.each_ref().map(|lease| lease.status()), [LockStatus::Held, LockStatus::Held]);
+    });
+}

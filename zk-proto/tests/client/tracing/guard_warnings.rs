@@ -153,6 +153,23 @@ fn work_that_outlives_its_term_is_traced() {
     }
 }
 
+#[test]
+fn work_that_ends_within_the_grace_period_is_not_traced() {
+    record_recipes(async |env, recorder| {
+        let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
+        let path = format!("/app{}", candidate.gained().await.unwrap().path());
+        let mut leading = Box::pin(candidate.lead(|_| std::future::pending::<()>()));
+        assert!(poll_once(&mut leading).await.is_none());
+
+        env.other_client.delete(&path).await.unwrap();
+        env.sleep_ms(100).await;
+        assert_eq!(leading.await, Ok(LeadOutcome::Lost(LeadershipLoss::Removed)));
+        wait_out_grace_period(&env).await;
+
+        assert_eq!(recorder.take_matching("`lead`"), [""; 0]);
+    });
+}
+
 fn late_work_warning(guard: &LockGuard) -> String {
     format!("WARN `run` cannot stop its work: it blocks, or is not polled path=\"/app{}\"", guard.path())
 }
