@@ -104,6 +104,23 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
     }
 }
 
+/// Without a stall, the missing marker already proves that the transaction has failed.
+#[test]
+fn an_exact_update_blocks_its_lost_transaction_only_after_a_stall() {
+    for (loss, separate_marker_creates) in [(Lost::Request, 0), (Lost::RequestHeldByStall, 1)] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/n-ops", b"").await.unwrap();
+            let number = AtomicNumber::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
+            env.disconnect_at_next(OpCode::Multi, loss);
+
+            let added = number.add(1).await.unwrap();
+
+            assert_eq!(added.map(|counted| counted.after), Outcome::Applied(1), "{loss:?}");
+            assert_eq!(env.sent_count(OpCode::Create2), separate_marker_creates, "{loss:?}");
+        });
+    }
+}
+
 /// Retrying a versioned `setData` is safe: the new version makes the late write fail. But a late
 /// create could succeed once the node is deleted again, and a late delete once it is recreated. So
 /// `update` retries neither, and reports an unknown outcome.

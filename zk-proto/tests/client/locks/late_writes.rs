@@ -198,6 +198,46 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
     }
 }
 
+/// Our search finds no node, so we resend the create. The late copy arrives first, and the resend
+/// fails on our own node.
+#[test]
+fn a_member_enters_with_the_node_of_a_late_create_that_overtakes_its_resend() {
+    run_with_short_session(async |env| {
+        env.other_client.create("/b", b"").await.unwrap();
+        let barrier = DoubleBarrier::new(&env.client, "/b", 1).unwrap();
+        let delay_resend = async {
+            env.sleep_ms(100).await;
+            env.refuse_all(&[OpCode::Create2], ErrorCode::ThrottledOp);
+            env.sleep_ms(STALL_MS).await;
+            env.clear_fault_filter();
+        };
+
+        let (entered, ()) = with_late_write(&env, OpCode::Create2, zip(barrier.enter(), delay_resend)).await;
+
+        let guard = entered.unwrap();
+        assert_eq!(env.ephemerals().len(), 1);
+        assert_eq!(guard.leave().await, Ok(()));
+        assert_eq!(env.ephemerals(), [""; 0]);
+    });
+}
+
+/// While the node exists, the late create fails.
+#[test]
+fn a_dropped_member_keeps_its_node_until_a_stall_is_over() {
+    run_with_short_session(async |env| {
+        env.other_client.create("/b", b"").await.unwrap();
+        env.disconnect_at_next(OpCode::Create2, Lost::RequestHeldByStall);
+        let stall_end = env.now() + Duration::from_millis(STALL_MS);
+
+        drop(DoubleBarrier::new(&env.client, "/b", 1).unwrap().enter().await.unwrap());
+
+        env.other_client.sleep_until(stall_end).await.unwrap();
+        assert_eq!(env.ephemerals().len(), 1);
+        env.sleep_ms(3_000).await;
+        assert_eq!(env.ephemerals(), [""; 0]);
+    });
+}
+
 /// Waits until the double barrier `/b` has no member node from `round_end` or before. A node from
 /// a late create would be newer, and would not prolong this wait.
 async fn wait_until_members_are_gone(env: &TestEnv, round_end: Zxid) {

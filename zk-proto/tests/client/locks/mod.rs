@@ -32,6 +32,7 @@ mod node_prefix;
 mod outages;
 #[cfg(feature = "test-hooks")]
 mod overload;
+mod read_only_servers;
 mod refusals;
 mod request_timeout;
 mod requests;

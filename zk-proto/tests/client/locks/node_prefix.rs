@@ -84,6 +84,26 @@ fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
     });
 }
 
+/// The search reads the node that it has found. Only a lost connection makes it start again.
+#[test]
+fn an_acquire_that_lost_its_reply_fails_if_it_may_not_read_its_node() {
+    run(async |env| {
+        env.client.create("/l", b"").await.unwrap();
+        env.set_fault_filter(|_, request| match request.op {
+            OpCode::Create2 => Some(Fault::Disconnect(Lost::Reply)),
+            OpCode::Exists => Some(Fault::Refuse(ErrorCode::NoAuth)),
+            _ => None,
+        });
+
+        let acquired = prefixed_lock(&env.client).acquire().await;
+
+        assert_eq!(acquired.err(), Some(Error::Server(ErrorCode::NoAuth)));
+        env.clear_fault_filter();
+        env.wait_for_retries().await;
+        assert_eq!(env.ephemerals(), [""; 0]);
+    });
+}
+
 #[test]
 fn the_search_for_a_late_create_spares_the_node_of_an_unpolled_acquire() {
     run_with_short_session(async |env| {

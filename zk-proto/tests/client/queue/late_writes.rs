@@ -1,4 +1,4 @@
-//! Work queues stay correct with [late writes](crate::support::late_writes).
+//! Queues stay correct with [late writes](crate::support::late_writes).
 
 use crate::{
     prelude::*,
@@ -103,5 +103,27 @@ fn on_keeper_an_item_returns_after_a_lost_nack_and_an_unsent_ack_changes_nothing
 
         assert_eq!(second.ack().await, Ok(Settled::ClaimLost));
         assert_eq!(queue.len().await, Ok(1));
+    });
+}
+
+/// The resend fails because the item is gone, and so will the late copy. So the take knows that the
+/// item is not its own.
+#[test]
+fn an_exact_take_gets_the_next_item_if_another_consumer_takes_the_first_during_a_stall() {
+    run_with_short_session(async |env| {
+        let [ours, theirs] = [&env.client, &env.other_client].map(|client| Queue::new(client, "/q").unwrap().exact());
+        env.other_client.create("/q-receipts", b"").await.unwrap();
+        assert_eq!(theirs.put(b"first").await, Ok(Put::Done));
+        assert_eq!(theirs.put(b"second").await, Ok(Put::Done));
+        let take_before_reconnect = async {
+            env.sleep_ms(1_000).await;
+            theirs.take().await
+        };
+
+        let (our_take, their_take) =
+            with_late_write(&env, OpCode::Multi, zip(ours.take(), take_before_reconnect)).await;
+
+        assert!(matches!(&their_take, Ok(Taken::Item(item)) if item.data() == "first"), "{their_take:?}");
+        assert!(matches!(&our_take, Ok(Taken::Item(item)) if item.data() == "second"), "{our_take:?}");
     });
 }

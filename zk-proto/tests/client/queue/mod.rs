@@ -4,6 +4,7 @@ mod aged_paths;
 #[cfg(feature = "test-hooks")]
 mod busy_queues;
 mod cached_lists;
+mod claim_requests;
 #[cfg(feature = "test-hooks")]
 mod crashes;
 mod debug_output;

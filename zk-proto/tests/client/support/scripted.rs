@@ -68,6 +68,16 @@ pub(crate) fn config() -> Config {
     Config::new("h1".parse().unwrap())
 }
 
+fn connect_response(session: SessionId, timeout: Duration) -> ConnectResponse {
+    ConnectResponse {
+        protocol_version: 0,
+        timeout_ms: timeout.as_millis().try_into().unwrap(),
+        session_id: session,
+        passwd: vec![7; 16].into(),
+        read_only: Some(false),
+    }
+}
+
 impl ScriptedServer {
     /// Creates a client and its driver, which has not run yet.
     pub(crate) fn new() -> (Self, Client) {
@@ -120,14 +130,16 @@ impl ScriptedServer {
 
     /// Answers the connect request. A timeout of zero means that the session has expired.
     pub(crate) fn accept_session(&mut self, session: SessionId, timeout: Duration) {
+        self.answer_handshake(connect_response(session, timeout));
+    }
+
+    /// Answers the connect request as a server without a quorum, with the timeout `TIMEOUT`.
+    pub(crate) fn accept_read_only(&mut self, session: SessionId) {
+        self.answer_handshake(ConnectResponse { read_only: Some(true), ..connect_response(session, TIMEOUT) });
+    }
+
+    fn answer_handshake(&mut self, response: ConnectResponse) {
         assert!(self.handshake.take().is_some(), "there was no connect request");
-        let response = ConnectResponse {
-            protocol_version: 0,
-            timeout_ms: timeout.as_millis().try_into().unwrap(),
-            session_id: session,
-            passwd: vec![7; 16].into(),
-            read_only: Some(false),
-        };
         self.link.connection.send(|out| out.put(&response));
         self.deliver();
         self.run_until_idle();
