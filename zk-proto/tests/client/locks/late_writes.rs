@@ -210,20 +210,22 @@ fn a_member_enters_with_the_node_of_a_late_create_that_overtakes_its_resend() {
             env.refuse_all(&[OpCode::Create2], ErrorCode::ThrottledOp);
             env.sleep_ms(STALL_MS).await;
             env.clear_fault_filter();
+            env.ephemerals()
         };
 
-        let (entered, ()) = with_late_write(&env, OpCode::Create2, zip(barrier.enter(), delay_resend)).await;
+        let (entered, created_late) = with_late_write(&env, OpCode::Create2, zip(barrier.enter(), delay_resend)).await;
 
         let guard = entered.unwrap();
-        assert_eq!(env.ephemerals().len(), 1);
+        assert_eq!(created_late.len(), 1);
+        assert_eq!(env.ephemerals(), created_late);
         assert_eq!(guard.leave().await, Ok(()));
         assert_eq!(env.ephemerals(), [""; 0]);
     });
 }
 
-/// While the node exists, the late create fails.
+/// The node would make that create fail. It is deleted after `late_write_wait`, which is 12 s.
 #[test]
-fn a_dropped_member_keeps_its_node_until_a_stall_is_over() {
+fn a_dropped_member_keeps_its_node_while_a_late_create_can_arrive() {
     run_with_short_session(async |env| {
         env.other_client.create("/b", b"").await.unwrap();
         env.disconnect_at_next(OpCode::Create2, Lost::RequestHeldByStall);

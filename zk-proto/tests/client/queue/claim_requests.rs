@@ -3,7 +3,7 @@
 use crate::prelude::*;
 
 #[test]
-fn an_uncontested_claim_is_counted_in_its_own_transaction() {
+fn an_uncontested_claim_is_counted_by_the_transaction_that_creates_it() {
     run(async |env| {
         let queue = WorkQueue::new(&env.client, "/q").unwrap().divert_after(3);
         assert_eq!(queue.put(b"job").await, Ok(Put::Done));
