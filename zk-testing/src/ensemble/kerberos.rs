@@ -24,9 +24,9 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 /// A key distribution center (KDC) for the realm `EXAMPLE.COM`, in a child process. Dropping it
 /// ends the process and removes its directory.
 ///
-/// It needs MIT Kerberos, which `.ci/install kerberos` of this repository installs on Debian and
-/// Ubuntu. Programs find the realm by the variables in [`environment`](Self::environment), which
-/// must be set before they start.
+/// It needs MIT Kerberos, which `.ci/install kerberos` of this repository installs on Debian.
+/// Programs find the realm by the variables in [`environment`](Self::environment), which must be
+/// set before they start.
 pub struct Kdc {
     port: u16,
     process: Mutex<Option<Process>>,

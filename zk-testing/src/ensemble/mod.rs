@@ -22,9 +22,9 @@
 //!
 //! # What must be installed
 //!
-//! Java and ZooKeeper's jars, which `.ci/install zookeeper` of this repository installs on Debian
-//! and Ubuntu. Without them a start fails with an error that says so; nothing is skipped. The
-//! environment can point elsewhere:
+//! Java and ZooKeeper's jars, which `.ci/install zookeeper` of this repository installs on Debian.
+//! Without them a start fails with an error that says so; nothing is skipped. The environment can
+//! point elsewhere:
 //!
 //! * `ZOOKEEPER_CLASSPATH`: the class path to use as it is, such as
 //!   `/opt/zookeeper/lib/*:/opt/zookeeper/conf`. It must contain a logging library, and should
