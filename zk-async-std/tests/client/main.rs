@@ -5,6 +5,8 @@ mod quickstart;
 mod smol_executor;
 
 use std::{
+    env,
+    process::Command,
     thread,
     time::{Duration, Instant},
 };
@@ -16,6 +18,15 @@ use zk_testing::TestServer;
 #[test]
 fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked() {
     const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
+    const IS_CHILD: &str = "ZK_TEST_OWN_WORKERS";
+    // async-std's workers are global, and blocking them would stall the clients of other tests. So
+    // this test reruns itself in a child process.
+    if env::var_os(IS_CHILD).is_none() {
+        let mut child = Command::new(env::current_exe().unwrap());
+        let output = child.arg("while_all_workers_are_blocked").env(IS_CHILD, "1").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        return;
+    }
     // A session timeout is at least two ticks, so a short timeout needs a short tick.
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let builder = || zk_async_std::builder(&server.connect_string()).unwrap().session_timeout(SESSION_TIMEOUT);
