@@ -13,6 +13,7 @@ mod debug_output;
 mod deletions;
 mod disconnecting_reads;
 mod faults;
+mod foreign_numbers;
 mod idempotent;
 mod ids;
 #[cfg(feature = "test-hooks")]
