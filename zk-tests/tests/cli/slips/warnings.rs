@@ -193,6 +193,33 @@ fn a_chroot_with_options_gets_one_warning_that_omits_them() {
 }
 
 #[test]
+fn a_chroot_with_a_stray_character_gets_one_warning_and_is_still_used() {
+    let (_server, zk) = in_memory();
+    for stray in [',', '，', ' ', '\u{a0}', '"', '\'', '”', '\u{200b}', '\u{200e}', '\u{feff}'] {
+        let chroot = format!("/app{stray}hunter2");
+        assert_eq!(zk.run_words(&["create", "-p", &format!("{chroot}/child")]).code, Some(0));
+
+        let outcome = Zk::on(format!("{}{chroot}", zk.servers())).run("ls /");
+
+        assert!(!outcome.stderr.contains("hunter2"), "{outcome}");
+        assert_warns(outcome, "child\n", "is another tree than /app,");
+    }
+}
+
+#[test]
+fn an_ordinary_chroot_gets_no_warning() {
+    let (_server, zk) = in_memory();
+    for chroot in ["/a.b-c_d", "/größe", "/配置", "/v1@eu", "/a=b+c:d"] {
+        zk.ok(&format!("create {chroot}"));
+        // Blanks around the server list are not part of it.
+        for end in ["", " ", "\r"] {
+            let outcome = Zk::on(format!("{}{chroot}{end}", zk.servers())).run("ls /");
+            assert!(outcome.code == Some(0) && outcome.stderr.is_empty(), "{outcome}");
+        }
+    }
+}
+
+#[test]
 fn no_error_shows_the_options_of_a_server_list() {
     let (_server, zk) = in_memory();
     zk.ok("create -p /old;password=hunter2/a");
