@@ -4,6 +4,7 @@
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod blocking_steps;
+mod migration;
 mod outages;
 mod periodic_job;
 
@@ -31,6 +32,7 @@ mod examples {
     pub(super) mod quickstart;
     #[cfg(feature = "discovery")]
     pub(super) mod registry;
+    pub(super) mod run_once;
     pub(super) mod sequential_ids;
     #[cfg(feature = "settings")]
     pub(super) mod service;
