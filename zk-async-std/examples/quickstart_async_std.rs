@@ -138,7 +138,10 @@ async fn tour(client: &Client) -> Result<(), Error> {
     guard.transaction().set_data("/greeting", b"written by the holder", None).await?;
     println!("locked        {} with fencing token {}", lock.path(), guard.fencing_token());
     // Locks are not reentrant, so even this client cannot acquire it a second time.
-    println!("locked        another one gets {:?}", lock.try_acquire().await?.map(|guard| guard.fencing_token()));
+    println!(
+        "locked        another one gets {:?}",
+        lock.acquire_now().or_none().await?.map(|guard| guard.fencing_token())
+    );
     guard.release().await?;
     Ok(())
 }

@@ -143,7 +143,10 @@ fn tour(client: &Client) -> Result<(), Error> {
     let guard = lock.acquire().wait()?;
     guard.transaction().set_data("/greeting", b"written by the holder", None).wait()?;
     println!("locked        {} with fencing token {}", lock.path(), guard.fencing_token());
-    println!("locked        another one gets {:?}", lock.try_acquire().wait()?.map(|guard| guard.fencing_token()));
+    println!(
+        "locked        another one gets {:?}",
+        lock.acquire_now().or_none().wait()?.map(|guard| guard.fencing_token())
+    );
     guard.release().wait()?;
     Ok(())
 }

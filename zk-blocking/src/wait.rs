@@ -65,6 +65,10 @@ pub trait Wait: IntoFuture + Sized {
     /// in a short socket read that cannot be interrupted, and this call must wait until that read
     /// ends.
     ///
+    /// **If the future returns a `Result`, write `??`.** With a single `?`,
+    /// `let _guard = lock.acquire().wait_timeout(limit)?;` compiles without a warning, and continues
+    /// without the lock if the acquire has failed. For a lock, prefer `acquire_within`.
+    ///
     /// # Errors
     ///
     /// [`Elapsed`] when the time is up. It converts to an [`Error`].

@@ -136,7 +136,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
     let guard = client.timeout(TIMEOUT, lock.acquire()).await??;
     guard.transaction().set_data("/greeting", b"written by the holder", None).await?;
     println!("locked        {} with fencing token {}", lock.path(), guard.fencing_token());
-    let another = client.timeout(TIMEOUT, lock.try_acquire()).await??;
+    let another = client.timeout(TIMEOUT, lock.acquire_now().or_none()).await??;
     println!("locked        another one gets {:?}", another.map(|guard| guard.fencing_token()));
     guard.release().await?;
     Ok(())

@@ -149,7 +149,7 @@ async fn call_recipe(client: &Client, choice: u8) -> CallResult {
         20 => drop(Barrier::new(client, "/r")?.remove().await?),
         21 => drop(NodeCache::new(client, "/r")?.when(|view| view.is_initialized().then_some(())).await?),
         22 => call_kept_node(client, choice).await?,
-        23 => drop(MultiLock::new(client, ["/r", "/r/locks"])?.try_acquire().await?),
+        23 => drop(MultiLock::new(client, ["/r", "/r/locks"])?.acquire_now().or_none().await?),
         24 => drop(Partitioner::new(client, "/r", ["a", "b"])?.join("me")?.next().await?),
         25 => drop(Update::new(client, "/r")?.run(|_| Change::set("new")).await?),
         26 => call_bulk_writes(client).await?,
@@ -162,7 +162,7 @@ async fn call_lock(client: &Client, choice: u8) -> CallResult {
     let layout = variant(choice, [LockLayout::Curator, LockLayout::Kazoo]);
     let lock = Lock::new(client, "/r")?.layout(layout);
     lock.contenders().await?;
-    if let Some(guard) = lock.acquire_timeout(SHORT_TIMEOUT).await? {
+    if let Some(guard) = lock.acquire_within(SHORT_TIMEOUT).or_none().await? {
         guard.release().await?;
     }
     Ok(())
@@ -172,16 +172,16 @@ async fn call_rw_lock(client: &Client, choice: u8) -> CallResult {
     let layout = variant(choice, [RwLockLayout::Curator, RwLockLayout::Kazoo]);
     let lock = RwLock::new(client, "/r")?.layout(layout);
     lock.contenders().await?;
-    if let Some(guard) = lock.read_timeout(SHORT_TIMEOUT).await? {
+    if let Some(guard) = lock.read_within(SHORT_TIMEOUT).or_none().await? {
         guard.release().await?;
     }
-    drop(lock.try_write().await?);
+    drop(lock.write_now().or_none().await?);
     Ok(())
 }
 
 async fn call_semaphore(client: &Client, choice: u8) -> CallResult {
     let layout = variant(choice, [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo]);
-    drop(Semaphore::new(client, "/r", 2)?.layout(layout).try_acquire().await?);
+    drop(Semaphore::new(client, "/r", 2)?.layout(layout).acquire_now().or_none().await?);
     Ok(())
 }
 
@@ -195,7 +195,7 @@ async fn call_election(client: &Client, choice: u8) -> CallResult {
 
 async fn call_double_barrier(client: &Client, choice: u8) -> CallResult {
     let layout = variant(choice, [DoubleBarrierLayout::Curator, DoubleBarrierLayout::Kazoo]);
-    drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_timeout(SHORT_TIMEOUT).await?);
+    drop(DoubleBarrier::new(client, "/r", 2)?.layout(layout).enter_within(SHORT_TIMEOUT).or_none().await?);
     Ok(())
 }
 

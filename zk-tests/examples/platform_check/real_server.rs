@@ -20,10 +20,10 @@ pub(crate) async fn run(adapter: &str, server: &str) -> Outcome {
     direct.set_data(&path, b"changed").await?;
     assert_eq!(watcher.changed().await?.kind, WatchedEventKind::NodeDataChanged);
     assert_eq!(client.session(), session);
-    assert!(contender.try_acquire().await?.is_none());
+    assert!(contender.acquire_now().or_none().await?.is_none());
 
     guard.release().await?;
-    assert!(contender.try_acquire().await?.is_some());
+    assert!(contender.acquire_now().or_none().await?.is_some());
     client.close().await;
     assert!(direct.exists(&path).await?.is_none());
     direct.close().await;

@@ -1,4 +1,5 @@
 //! Locks, semaphores, leases and barriers. The reader waits for the writer, and then takes over.
+#![allow(deprecated, reason = "the last release, with which this is also built, has only the old names")]
 
 use zk_blocking::recipes::{
     Barrier, Count, DoubleBarrier, DoubleBarrierLayout, Leased, Lock, LockLayout, Maximum, MultiLock, MultiTimeLease,

@@ -1,6 +1,7 @@
 //! Tests that need several crates of the workspace, or the clients of other languages.
 
 mod any_runtime;
+mod careless_forms;
 mod dialer;
 mod dns_srv;
 mod embedding;

@@ -99,19 +99,19 @@ methods! { |text|
     States: next();
     Watcher: changed(), next();
 
-    Lock: acquire(), try_acquire(), acquire_timeout(any()), contenders(), participants();
+    Lock: acquire(), acquire_now(), acquire_within(any()), contenders(), participants();
     LockGuard: changed(any()), lost(), run(async { text.len() }), revoked(), release(), transaction();
-    RwLock: read(), try_read(), read_timeout(any()), write(), try_write(), write_timeout(any()), contenders();
+    RwLock: read(), read_now(), read_within(any()), write(), write_now(), write_within(any()), contenders();
     WriteGuard: downgrade(), release();
-    MultiLock: acquire(), try_acquire(), acquire_timeout(any());
+    MultiLock: acquire(), acquire_now(), acquire_within(any());
     MultiLockGuard: lost(), run(async { text.len() }), release();
-    Semaphore: acquire(), acquire_many(2), try_acquire(), try_acquire_many(2), acquire_timeout(any()),
-        acquire_many_timeout(2, any()), leases();
+    Semaphore: acquire(), acquire_many(2), acquire_now(), acquire_many_now(2), acquire_within(any()),
+        acquire_many_within(2, any()), leases();
     Lease: changed(any()), lost(), run(async { text.len() }), release();
-    TimeLease: try_obtain(any()), give_up();
-    MultiTimeLease: try_obtain(any());
+    TimeLease: try_obtain(any()), obtain_now(any()), give_up();
+    MultiTimeLease: obtain_now(any());
     Barrier: set(), remove(), is_set(), wait();
-    DoubleBarrier: enter(), enter_timeout(any());
+    DoubleBarrier: enter(), enter_within(any());
     DoubleBarrierGuard: leave();
 
     LeaderLatch: participants();
@@ -200,6 +200,7 @@ fn other_tasks() {
         let (client, path) = any::<(Client, String)>();
         client.get_data(&path).watch().await;
         client.get_data(&path).send().await;
+        any::<Lock>().acquire_now().or_none().await;
         client.multi().create(&path, &path).detailed().await;
         ensure_path(&client, &path, Some(&any::<Vec<_>>())).await;
         revoke(&client, &path).await;

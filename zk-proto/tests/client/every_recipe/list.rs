@@ -451,7 +451,7 @@ recipes! {
     }));
     multi_time_lease: Recipe::OneShot(|client| {
         let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
-        calls(leases, async |leases| discard_value(leases.try_obtain(Duration::from_secs(1)).await))
+        calls(leases, async |leases| discard_value(leases.obtain_now(Duration::from_secs(1)).or_none().await))
     });
     queue_with_a_kept_list: Recipe::OneShot(|client| {
         calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {

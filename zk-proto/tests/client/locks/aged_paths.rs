@@ -90,7 +90,7 @@ fn every_lock_fails_with_the_remedy_and_leaves_no_node() {
 
         for lock in locks {
             assert_too_high(&lock.acquire().await.unwrap_err(), "/a");
-            assert_too_high(&lock.try_acquire().await.unwrap_err(), "/a");
+            assert_too_high(&lock.acquire_now().await.unwrap_err(), "/a");
         }
         assert_too_high(&rw_lock.read().await.unwrap_err(), "/a");
         assert_too_high(&rw_lock.write().await.unwrap_err(), "/a");

@@ -54,7 +54,7 @@ fn enter_in_background(client: &Client, path: &str) {
 }
 
 async fn is_admitted(client: &Client, path: &str) -> bool {
-    DoubleBarrier::new(client, path, 3).unwrap().enter_timeout(MINUTE).await.unwrap().is_some()
+    DoubleBarrier::new(client, path, 3).unwrap().enter_within(MINUTE).or_none().await.unwrap().is_some()
 }
 
 /// Waits until no other session is a member with this process's id.

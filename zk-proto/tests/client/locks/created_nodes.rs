@@ -17,7 +17,7 @@ fn a_semaphore_whose_path_stores_its_maximum_keeps_that_node() {
             // delete it, together with the maximum.
             env.sleep_ms(CONTAINER_CLEANUP_MS).await;
 
-            assert!(semaphore.try_acquire().await.unwrap().is_some());
+            assert!(semaphore.acquire_now().or_none().await.unwrap().is_some());
         },
     );
 }

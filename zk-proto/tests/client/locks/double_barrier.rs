@@ -64,7 +64,7 @@ fn a_member_does_not_count_the_node_of_its_cancelled_enter() {
                 env.set_fault_filter(move |_, request| throttle.take_if(|_| request.op == OpCode::Delete));
                 drop(cancelled);
 
-                let inside = barrier.enter_timeout(SECOND).await.unwrap();
+                let inside = barrier.enter_within(SECOND).or_none().await.unwrap();
 
                 assert!(inside.is_none(), "{layout:?}, cancelled after {polls} polls");
             });
@@ -95,7 +95,7 @@ fn a_member_that_is_paused_during_the_opening_does_not_leave_early() {
         for their_layout in LAYOUTS {
             run(async |env| {
                 let ours = barrier(&env.client, 2, our_layout);
-                let mut entering = pin!(ours.enter_timeout(2 * SECOND));
+                let mut entering = pin!(ours.enter_within(2 * SECOND).or_none());
                 pause_in_last_read(&env, entering.as_mut()).await;
                 let theirs = barrier(&env.other_client, 2, their_layout).enter().await.unwrap();
 
@@ -112,7 +112,7 @@ fn a_member_that_is_paused_during_the_opening_does_not_leave_early() {
 fn a_member_that_is_paused_during_a_brief_opening_enters_and_waits_for_kazoo() {
     run(async |env| {
         let barrier = barrier(&env.client, 2, DoubleBarrierLayout::Kazoo);
-        let mut entering = pin!(barrier.enter_timeout(2 * SECOND));
+        let mut entering = pin!(barrier.enter_within(2 * SECOND).or_none());
         pause_in_last_read(&env, entering.as_mut()).await;
 
         open_briefly_as_kazoo(&env).await;
@@ -128,7 +128,7 @@ fn only_kazoos_layout_lets_a_waiting_member_in_after_a_brief_opening() {
     for layout in LAYOUTS {
         run(async |env| {
             let barrier = barrier(&env.client, 3, layout);
-            let mut entering = pin!(barrier.enter_timeout(5 * SECOND));
+            let mut entering = pin!(barrier.enter_within(5 * SECOND).or_none());
             assert!(is_waiting(&env, &mut entering).await);
 
             open_briefly_as_kazoo(&env).await;
@@ -162,7 +162,7 @@ fn a_member_sees_a_brief_opening_right_after_its_create() {
                 ensure_path(&env.other_client, "/b", None).await.unwrap();
             }
             let barrier = barrier(&env.client, 3, DoubleBarrierLayout::Kazoo);
-            let mut entering = pin!(barrier.enter_timeout(SECOND));
+            let mut entering = pin!(barrier.enter_within(SECOND).or_none());
             while env.children("/b").is_empty() {
                 assert!(poll_once(&mut entering).await.is_none());
                 env.sleep_ms(1).await;
@@ -197,7 +197,7 @@ async fn hangs_after_a_late_close(env: &TestEnv) -> bool {
     drop(barrier(&env.other_client, 1, layout).enter().await.unwrap());
     env.sleep_ms(5_000).await;
     env.disconnect_at_next(OpCode::Multi, Lost::RequestHeldByStall);
-    assert!(barrier(&env.client, 3, layout).enter_timeout(SECOND).await.unwrap().is_none());
+    assert!(barrier(&env.client, 3, layout).enter_within(SECOND).or_none().await.unwrap().is_none());
     // The server deletes empty containers every 10 s.
     env.sleep_ms(5_000).await;
 

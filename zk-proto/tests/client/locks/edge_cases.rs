@@ -91,7 +91,7 @@ async fn after_sequence_overflow_a_waiter_gets_the_lock_while_later_ones_keep_le
     assert!(timeout(MINUTE, &mut next).await.is_err());
     // The rival keeps joining the queue and timing out. Its period of 2/7 s is shorter than the 1 s
     // round trip of `next`, and does not divide it.
-    tokio::spawn(async move { while let Ok(None) = rival.acquire_timeout(SECOND * 2 / 7).await {} });
+    tokio::spawn(async move { while let Ok(None) = rival.acquire_within(SECOND * 2 / 7).or_none().await {} });
     sleep(SECOND).await;
 
     drop(guard);
@@ -171,7 +171,7 @@ async fn a_call_for_more_leases_than_the_maximum_does_not_block_other_calls() {
             assert!(timeout(SECOND, &mut many).await.is_err());
         }
 
-        drop(semaphore.acquire_timeout(SECOND).await.unwrap().expect("a lease is free"));
+        drop(semaphore.acquire_within(SECOND).await.expect("a lease is free"));
 
         operator.set_data("/max", &3_i32.to_be_bytes()).await.unwrap();
         assert_eq!(timeout(SECOND, many).await.unwrap().unwrap().len(), 3);
@@ -193,11 +193,11 @@ async fn exactly_one_of_two_tries_wins_if_there_is_room_for_either() {
         for path in ["/used".to_owned(), format!("/new{offset}")] {
             let both = async {
                 sleep(Duration::from_millis(offset)).await;
-                Semaphore::new(&one, &path, 2).unwrap().try_acquire_many(2).await.unwrap()
+                Semaphore::new(&one, &path, 2).unwrap().acquire_many_now(2).or_none().await.unwrap()
             };
             let single = async {
                 sleep(Duration::from_millis(40)).await;
-                Semaphore::new(&other, &path, 2).unwrap().try_acquire().await.unwrap()
+                Semaphore::new(&other, &path, 2).unwrap().acquire_now().or_none().await.unwrap()
             };
 
             let (both, single) = tokio::join!(both, single);

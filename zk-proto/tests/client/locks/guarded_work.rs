@@ -157,7 +157,7 @@ fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
 
     impl Drop for AcquireOnDrop<'_> {
         fn drop(&mut self) {
-            smol::future::block_on(poll_once(self.0.try_acquire()));
+            smol::future::block_on(poll_once(self.0.acquire_now()));
             // After dropping the work, `run` gives up the node itself, which would hide what the
             // acquire did. A panic stops `run` before that.
             std::panic::resume_unwind(Box::new(()));

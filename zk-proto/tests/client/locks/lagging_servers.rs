@@ -1,4 +1,4 @@
-//! `try_acquire` gives the right result even on a lagging server.
+//! `acquire_now` gives the right result even on a lagging server.
 
 use zk_proto::recipes::Lock;
 use zk_testing::tokio::{Cluster, explore};
@@ -9,7 +9,7 @@ use crate::support::cluster::TestResult;
 fn try_acquire_of_a_held_lock_returns_none() {
     explore(async |cluster: Cluster| -> TestResult {
         let _guard = Lock::new(&cluster.reliable().connect().await?, "/a")?.acquire().await?;
-        assert!(Lock::new(&cluster.connect().await?, "/a")?.try_acquire().await?.is_none());
+        assert!(Lock::new(&cluster.connect().await?, "/a")?.acquire_now().or_none().await?.is_none());
         Ok(())
     });
 }

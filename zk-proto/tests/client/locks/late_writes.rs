@@ -173,7 +173,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
                 [&env.client, &env.other_client].map(|client| DoubleBarrier::new(client, "/b", 2).unwrap());
             let enter_and_leave = async |barrier: &DoubleBarrier| {
                 // 5 s leave enough time for the reconnect, which takes 2 s.
-                let guard = barrier.enter_timeout(SECOND * 5).await.unwrap().unwrap();
+                let guard = barrier.enter_within(SECOND * 5).await.unwrap();
                 if drops_guard {
                     drop(guard);
                 } else {
@@ -189,7 +189,7 @@ fn a_member_that_has_left_does_not_count_in_the_next_round_of_a_double_barrier()
                 env.other_client.sleep_until(stall_end).await.unwrap();
                 // While nodes of the first round remain, `theirs` would join that round.
                 wait_until_members_are_gone(&env, first_round_end).await;
-                theirs.enter_timeout(SECOND).await.unwrap()
+                theirs.enter_within(SECOND).or_none().await.unwrap()
             })
             .await;
 

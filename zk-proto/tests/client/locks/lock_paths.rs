@@ -60,5 +60,5 @@ async fn ids_that_share_a_fixed_set_of_paths_leave_only_those_and_cost_two_write
     assert_eq!(cluster.children("/locks").unwrap().len(), 8);
     // Both orders have the same path, so two `Lock`s would wait for each other.
     let both = MultiLock::new(&client, [path(1), path(9)]).unwrap();
-    assert!(both.try_acquire().await.unwrap().is_some());
+    assert!(both.acquire_now().or_none().await.unwrap().is_some());
 }

@@ -119,7 +119,7 @@ enum Reaction {
     ReleaseLeaseAndAcquire,
 }
 
-/// How to acquire: `try_acquire`, `acquire_timeout` or `acquire`.
+/// How to acquire: `acquire_now`, `acquire_within` or `acquire`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum AcquireMode {
     Try,
@@ -381,8 +381,8 @@ impl Process {
         let rw_lock = RwLock::new(client, PATH).unwrap();
         Some(match self.recipe {
             Mutex => Guard::Lock(match mode {
-                AcquireMode::Try => lock(PATH).try_acquire().await.unwrap()?,
-                AcquireMode::Timed => lock(PATH).acquire_timeout(SECOND).await.unwrap()?,
+                AcquireMode::Try => lock(PATH).acquire_now().or_none().await.unwrap()?,
+                AcquireMode::Timed => lock(PATH).acquire_within(SECOND).or_none().await.unwrap()?,
                 AcquireMode::Wait => lock(PATH).acquire().await.unwrap(),
             }),
             OneOfThreeLeases => Guard::Leases(vec![semaphore(3).acquire().await.unwrap()]),

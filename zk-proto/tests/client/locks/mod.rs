@@ -29,6 +29,7 @@ mod lock_paths;
 mod lost_guards;
 mod moved_sessions;
 mod node_prefix;
+mod not_acquired;
 mod outages;
 #[cfg(feature = "test-hooks")]
 mod overload;
@@ -42,5 +43,5 @@ mod semaphore_maximum;
 #[cfg(feature = "test-hooks")]
 mod silent_servers;
 mod stay_in_session;
-mod try_acquire;
+mod tries;
 mod withheld_events;

@@ -76,7 +76,7 @@ fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
         let unpolled = start_acquire(&env).await;
         env.disconnect_at_next(OpCode::Create2, Lost::Reply);
 
-        let held = prefixed_lock(&env.client).acquire_timeout(10 * SECOND).await.unwrap();
+        let held = prefixed_lock(&env.client).acquire_within(10 * SECOND).or_none().await.unwrap();
 
         // The node of `unpolled` is first in line. Only by adopting it could this acquire succeed.
         assert!(held.is_none());
@@ -153,7 +153,7 @@ fn a_try_right_after_a_cancelled_acquire_gets_the_lock() {
 
         drop(start_acquire(&env).await);
 
-        assert!(prefixed_lock(&env.client).try_acquire().await.unwrap().is_some());
+        assert!(prefixed_lock(&env.client).acquire_now().or_none().await.unwrap().is_some());
     });
 }
 
@@ -223,13 +223,13 @@ fn a_lock_whose_layout_follows_its_prefix_has_the_layouts_names_and_waits_for_bo
 
             let first = prefix_last.acquire().await.unwrap();
             assert!(first.path().starts_with("/a/V_"), "{}", first.path());
-            assert!(layout_last.try_acquire().await.unwrap().is_none(), "there are two holders");
-            assert!(layout_last.acquire_timeout(SECOND).await.unwrap().is_none(), "there are two holders");
+            assert!(layout_last.acquire_now().or_none().await.unwrap().is_none(), "there are two holders");
+            assert!(layout_last.acquire_within(SECOND).or_none().await.unwrap().is_none(), "there are two holders");
             first.release().await.unwrap();
 
             let second = layout_last.acquire().await.unwrap();
             assert!(second.path().contains("lock"), "{}", second.path());
-            assert!(prefix_last.try_acquire().await.unwrap().is_none(), "there are two holders");
+            assert!(prefix_last.acquire_now().or_none().await.unwrap().is_none(), "there are two holders");
         });
     }
 }

@@ -73,12 +73,12 @@ fn acquiring_again_deletes_the_nodes_of_a_guard_that_has_reported_its_loss() {
     assert_reacquires(last_status, async |client| {
         Semaphore::new(client, "/s", 2).unwrap().acquire_many(2).await.unwrap()
     });
-    // The rule also holds under a chroot, and for `try_acquire`, which gets `None` until the old
+    // The rule also holds under a chroot, and for `acquire_now`, which gets `None` until the old
     // node is deleted.
     assert_reacquires(LockGuard::status, async |client| {
         let lock = Lock::new(&client.chroot("/app").unwrap(), "/l").unwrap();
         loop {
-            match lock.try_acquire().await.unwrap() {
+            match lock.acquire_now().or_none().await.unwrap() {
                 Some(guard) => return guard,
                 None => client.sleep(SECOND / 2).await.unwrap(),
             }

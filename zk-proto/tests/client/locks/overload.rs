@@ -123,8 +123,9 @@ async fn waiting_for_a_lock_collapses_in_a_peak() {
 
 #[tokio::test(start_paused = true)]
 async fn trying_for_a_lease_serves_the_whole_peak() {
-    let admit =
-        async |process: Arc<Process>| timeout(REQUEST_TIMEOUT, process.semaphore.try_acquire()).await.ok()?.unwrap();
+    let admit = async |process: Arc<Process>| {
+        timeout(REQUEST_TIMEOUT, process.semaphore.acquire_now().or_none()).await.ok()?.unwrap()
+    };
 
     for peak in peaks() {
         assert_eq!(percent_served(peak, admit).await, 100, "{peak:?}");
@@ -136,7 +137,7 @@ async fn trying_for_a_lease_serves_the_whole_peak() {
 async fn one_waiter_per_process_keeps_a_semaphore_at_its_full_rate() {
     let admit = async |process: Arc<Process>| {
         let _turn = timeout(REQUEST_TIMEOUT, process.turn.lock()).await.ok()?;
-        process.semaphore.acquire_timeout(ACQUIRE_TIMEOUT).await.unwrap()
+        process.semaphore.acquire_within(ACQUIRE_TIMEOUT).or_none().await.unwrap()
     };
 
     for peak in peaks() {
@@ -163,11 +164,12 @@ async fn one_waiter_per_process_collapses_if_both_waits_share_a_timeout() {
 /// The work and a handover take 24 ms, so a lock can serve 14 % of the peak.
 #[tokio::test(start_paused = true)]
 async fn both_patterns_keep_a_lock_busy() {
-    let try_once =
-        async |process: Arc<Process>| timeout(REQUEST_TIMEOUT, process.lock.try_acquire()).await.ok()?.unwrap();
+    let try_once = async |process: Arc<Process>| {
+        timeout(REQUEST_TIMEOUT, process.lock.acquire_now().or_none()).await.ok()?.unwrap()
+    };
     let wait_in_turn = async |process: Arc<Process>| {
         let _turn = timeout(REQUEST_TIMEOUT, process.turn.lock()).await.ok()?;
-        process.lock.acquire_timeout(ACQUIRE_TIMEOUT).await.unwrap()
+        process.lock.acquire_within(ACQUIRE_TIMEOUT).or_none().await.unwrap()
     };
 
     for peak in peaks() {

@@ -21,7 +21,8 @@ fn a_dropped_guard_whose_delete_is_throttled_releases_the_lock() {
 
         drop(held);
 
-        let next = Lock::new(&env.other_client, "/a").unwrap().acquire_timeout(Duration::from_millis(100)).await;
+        let next =
+            Lock::new(&env.other_client, "/a").unwrap().acquire_within(Duration::from_millis(100)).or_none().await;
         assert!(next.unwrap().is_some());
         assert_eq!(env.faults().len(), 1);
     });

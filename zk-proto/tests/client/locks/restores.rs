@@ -73,7 +73,7 @@ fn a_lost_guard_is_not_confused_with_a_new_node_of_the_same_zxid() {
                 env.client.set_data("/", b"").await.unwrap();
             }
 
-            let guard = lock.acquire_timeout(Duration::from_secs(1)).await.unwrap();
+            let guard = lock.acquire_within(Duration::from_secs(1)).or_none().await.unwrap();
 
             assert_eq!(guard.unwrap().fencing_token(), old_guard.fencing_token());
         },
@@ -90,7 +90,7 @@ fn a_resumed_session_keeps_the_lock_that_it_has_inherited() {
         let successor = env.new_client_with(|builder| builder.resume(env.client.detach().unwrap()));
         // This attempt times out behind the inherited node. It creates and releases a node with the
         // same prefix, which makes `successor` search that path for orphans after the restore.
-        assert!(lock(&successor).acquire_timeout(Duration::from_secs(1)).await.unwrap().is_none());
+        assert!(lock(&successor).acquire_within(Duration::from_secs(1)).or_none().await.unwrap().is_none());
         env.wait_for_retries().await;
 
         env.restore(env.backup());

@@ -35,7 +35,7 @@ async fn is_lease_granted_behind_an_old_process(cluster: &Cluster, old: Maximum,
     let _held = new.acquire_many(10).await.unwrap();
     tokio::spawn(async move { _ = old.acquire().await });
     sleep(SECOND).await;
-    new.acquire_timeout(MINUTE).await.unwrap().is_some()
+    new.acquire_within(MINUTE).or_none().await.unwrap().is_some()
 }
 
 #[tokio::test(start_paused = true)]

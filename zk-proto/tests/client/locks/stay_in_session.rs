@@ -25,19 +25,19 @@ fn acquires(client: &Client) -> Vec<(&'static str, Acquire)> {
     let limit = 100 * SECOND;
     calls![
         lock.acquire(),
-        lock.try_acquire(),
-        lock.acquire_timeout(limit),
+        lock.acquire_now(),
+        lock.acquire_within(limit),
         rw_lock.read(),
-        rw_lock.try_read(),
+        rw_lock.read_now(),
         rw_lock.write(),
-        rw_lock.try_write(),
+        rw_lock.write_now(),
         multi_lock.acquire(),
-        multi_lock.try_acquire(),
+        multi_lock.acquire_now(),
         semaphore.acquire(),
-        semaphore.try_acquire(),
+        semaphore.acquire_now(),
         semaphore.acquire_many(2),
         kazoo_semaphore.acquire(),
-        kazoo_semaphore.try_acquire(),
+        kazoo_semaphore.acquire_now(),
     ]
 }
 

@@ -1,6 +1,6 @@
 //! The scope of the default timeout, `Builder::request_timeout`.
 //!
-//! It limits calls that wait only for the server, such as `try_acquire`. It does not limit
+//! It limits calls that wait only for the server, such as `acquire_now`. It does not limit
 //! background tasks, or waits for another client, as in `acquire`.
 //!
 //! Several tests end by checking that no ephemeral node is left, and that the session is the same.

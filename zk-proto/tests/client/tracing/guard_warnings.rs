@@ -113,7 +113,7 @@ fn assert_no_warning_after(end_guard: impl AsyncFnOnce(&TestEnv, &mut Option<Loc
         env.while_disconnected(end_guard(&env, &mut held)).await;
 
         // The client reconnects and the rival gets the lock, so this call waits for the rival.
-        let waited = lock.acquire_timeout(Duration::from_millis(5 * SESSION_MILLIS)).await.unwrap();
+        let waited = lock.acquire_within(Duration::from_millis(5 * SESSION_MILLIS)).or_none().await.unwrap();
 
         assert!(waited.is_none());
         assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);

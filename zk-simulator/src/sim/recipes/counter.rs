@@ -18,7 +18,7 @@ pub(super) const ACQUIRE_ENDED_WITH_SESSION: &str = "stayed in its session";
 /// A guard's status went from `InDoubt` back to `Held`.
 pub(super) const HELD_AGAIN_AFTER_DOUBT: &str = "held after all";
 /// After a long outage, a guard is presumed lost, but its holder may still be working. This counts
-/// that the guard's node still existed then, despite `try_acquire` calls on the same lock.
+/// that the guard's node still existed then, despite `acquire_now` calls on the same lock.
 pub(super) const NODE_SURVIVED_TRY_ACQUIRE: &str = "kept its node beside tries";
 
 // Downgrades of a write lock to a read lock.

@@ -5,7 +5,7 @@
 //! * On separate paths, nothing contends, and the calls are `NodePerCall`: the traffic is linear,
 //!   but the session holds an ephemeral node for each call. That limits the size of a burst,
 //!   because the transaction that ends the session must have room for all their paths.
-//! * Calls such as `try_acquire` are `Linear` even at a shared path. The client lets only as many
+//! * Calls such as `acquire_now` are `Linear` even at a shared path. The client lets only as many
 //!   of them create a node as could succeed together: one, for an exclusive lock.
 
 use zk_proto::recipes::locks::*;
@@ -43,12 +43,14 @@ fn locks(table: &mut Table) {
         .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
             lock.acquire().await?.release().await
         })
-        .burst("acquire_timeout", &[Shared(Superlinear)], async |lock, _| lock.acquire_timeout(HOUR).await)
-        .burst("try_acquire", &[Shared(Linear), Separate(NodePerCall)], async |lock, _| lock.try_acquire().await);
+        .burst("acquire_within", &[Shared(Superlinear)], async |lock, _| lock.acquire_within(HOUR).or_none().await)
+        .burst("acquire_now", &[Shared(Linear), Separate(NodePerCall)], async |lock, _| {
+            lock.acquire_now().or_none().await
+        });
     table
         .recipe("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
         .burst("acquire", &[Shared(Superlinear)], async |lock, _| lock.acquire().await)
-        .burst("try_acquire", &[Shared(Linear)], async |lock, _| lock.try_acquire().await);
+        .burst("acquire_now", &[Shared(Linear)], async |lock, _| lock.acquire_now().or_none().await);
     // These calls add no contender, so the queue has one node however many of them run.
     table
         .recipe("Lock(held)", async |target| {
@@ -64,15 +66,15 @@ fn locks(table: &mut Table) {
     table
         .recipe("RwLock", async |target| Ok(RwLock::new(&target.client, &target.path)?))
         .burst("read", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| lock.read().await)
-        .burst("read_timeout", &[Shared(Superlinear)], async |lock, _| lock.read_timeout(HOUR).await)
-        // Readers share the lock, so every `try_read` can succeed, and each creates a node.
-        .burst("try_read", &[Shared(Superlinear)], async |lock, _| lock.try_read().await)
+        .burst("read_within", &[Shared(Superlinear)], async |lock, _| lock.read_within(HOUR).or_none().await)
+        // Readers share the lock, so every `read_now` can succeed, and each creates a node.
+        .burst("read_now", &[Shared(Superlinear)], async |lock, _| lock.read_now().or_none().await)
         .burst("write+release", &[Shared(Superlinear)], async |lock, _| lock.write().await?.release().await)
         .burst("write+downgrade", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
             lock.write().await?.downgrade().await
         })
-        .burst("write_timeout", &[Shared(Superlinear)], async |lock, _| lock.write_timeout(HOUR).await)
-        .burst("try_write", &[Shared(Linear)], async |lock, _| lock.try_write().await)
+        .burst("write_within", &[Shared(Superlinear)], async |lock, _| lock.write_within(HOUR).or_none().await)
+        .burst("write_now", &[Shared(Linear)], async |lock, _| lock.write_now().or_none().await)
         .burst("contenders", &[Shared(Linear)], async |lock, _| lock.contenders().await);
     table
         .recipe("MultiLock", async |target| {
@@ -81,8 +83,8 @@ fn locks(table: &mut Table) {
         .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |locks, _| {
             locks.acquire().await?.release().await
         })
-        .burst("acquire_timeout", &[Shared(Superlinear)], async |locks, _| locks.acquire_timeout(HOUR).await)
-        .burst("try_acquire", &[Shared(Linear)], async |locks, _| locks.try_acquire().await);
+        .burst("acquire_within", &[Shared(Superlinear)], async |locks, _| locks.acquire_within(HOUR).or_none().await)
+        .burst("acquire_now", &[Shared(Linear)], async |locks, _| locks.acquire_now().or_none().await);
 }
 
 fn semaphore(
@@ -95,15 +97,19 @@ fn semaphore(
         .burst("acquire+release", &[Shared(Superlinear)], async |semaphore, _| {
             Fallible::Ok(semaphore.acquire().await?.release().await?)
         })
-        .burst("acquire_timeout", &[Shared(Superlinear)], async |semaphore, _| semaphore.acquire_timeout(HOUR).await)
+        .burst("acquire_within", &[Shared(Superlinear)], async |semaphore, _| {
+            semaphore.acquire_within(HOUR).or_none().await
+        })
         .burst("acquire_many", &[Shared(Superlinear)], async |semaphore, _| semaphore.acquire_many(2).await)
-        .burst("acquire_many_timeout", &[Shared(Superlinear)], async |semaphore, _| {
-            semaphore.acquire_many_timeout(2, HOUR).await
+        .burst("acquire_many_within", &[Shared(Superlinear)], async |semaphore, _| {
+            semaphore.acquire_many_within(2, HOUR).or_none().await
         })
-        .burst("try_acquire", &[Shared(Linear), Separate(NodePerCall)], async |semaphore, _| {
-            semaphore.try_acquire().await
+        .burst("acquire_now", &[Shared(Linear), Separate(NodePerCall)], async |semaphore, _| {
+            semaphore.acquire_now().or_none().await
         })
-        .burst("try_acquire_many", &[Shared(Linear)], async |semaphore, _| semaphore.try_acquire_many(2).await)
+        .burst("acquire_many_now", &[Shared(Linear)], async |semaphore, _| {
+            semaphore.acquire_many_now(2).or_none().await
+        })
         .burst("leases", &[Shared(Linear)], async |semaphore, _| semaphore.leases().await);
 }
 
@@ -114,7 +120,8 @@ fn time_leases(table: &mut Table) {
         .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
         .burst("try_obtain", &[Shared(Superlinear), Separate(NodePerCall)], async |lease, _| {
             lease.try_obtain(HOUR).await
-        });
+        })
+        .burst("obtain_now", &[Shared(Superlinear)], async |lease, _| lease.obtain_now(HOUR).await);
     table
         .recipe("TimeLease(held)", async |target| {
             let lease = TimeLease::new(&target.client, &target.path, "host", wall_clock)?;
@@ -126,7 +133,7 @@ fn time_leases(table: &mut Table) {
         .recipe("MultiTimeLease", async |target| {
             Ok(MultiTimeLease::new(&target.client, &target.path, 2, "host", wall_clock)?)
         })
-        .burst("try_obtain", &[Shared(Superlinear)], async |leases, _| leases.try_obtain(HOUR).await);
+        .burst("obtain_now", &[Shared(Superlinear)], async |leases, _| leases.obtain_now(HOUR).await);
 }
 
 fn barriers(table: &mut Table) {
@@ -155,7 +162,7 @@ fn barriers(table: &mut Table) {
         .burst("enter+leave", &[Shared(Superlinear), Separate(NodePerCall)], async |barrier, _| {
             barrier.enter().await?.leave().await
         })
-        .burst("enter_timeout+leave", &[Shared(Superlinear)], async |barrier, _| {
-            Fallible::Ok(barrier.enter_timeout(HOUR).await?.ok_or("timed out")?.leave().await?)
+        .burst("enter_within+leave", &[Shared(Superlinear)], async |barrier, _| {
+            barrier.enter_within(HOUR).await?.leave().await
         });
 }

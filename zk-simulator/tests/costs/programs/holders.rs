@@ -1,6 +1,6 @@
 //! Simulated programs that try locks, wait for them with a timeout, or revoke them.
 //!
-//! A `try_acquire` that misses a free lock counts as a failed call.
+//! A `acquire_now` that misses a free lock counts as a failed call.
 //!
 //! Together, the cost programs call every public `async fn` of the lock recipes. So some calls here
 //! are redundant, such as `guard.run` around work that also waits for `guard.lost()`.
@@ -32,7 +32,7 @@ pub(super) async fn work_under_guard(run: &Run, guard_lost: impl Future, status_
     }
 }
 
-/// Ten tasks of one client acquire the lock four times each. Even-numbered tasks call `try_acquire`
+/// Ten tasks of one client acquire the lock four times each. Even-numbered tasks call `acquire_now`
 /// before they wait.
 pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
@@ -40,10 +40,10 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     run.start_measuring_with_fault_at_ms(FAULT_DELAY_MS).await;
     let contend = async |task: usize| {
         for _ in 0..4 {
-            let tried = if task % 2 == 0 { lock.try_acquire().await? } else { None };
+            let tried = if task % 2 == 0 { lock.acquire_now().or_none().await? } else { None };
             let guard = match tried {
                 Some(guard) => guard,
-                None => lock.acquire_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a task has starved")?,
+                None => lock.acquire_within(ACQUIRE_TIMEOUT).await?,
             };
             ensure(!is_held.get(), "two tasks hold the lock")?;
             is_held.set(true);
@@ -55,13 +55,13 @@ pub(super) async fn tasks_share_a_lock(run: &Run, client: &Client) -> Fallible {
     run.measure_concurrently(0..run.scaled(10), contend).await.map(drop)
 }
 
-/// Calls `try_acquire` on an uncontended lock, each time right after dropping the previous guard.
+/// Calls `acquire_now` on an uncontended lock, each time right after dropping the previous guard.
 /// That guard's node is deleted in the background, and must not make the next call miss the lock.
 pub(super) async fn try_after_drop(run: &Run, client: &Client) -> Fallible {
     let lock = Lock::new(client, "/lock")?;
     run.start_measuring_with_fault_at_ms(FAULT_DELAY_MS).await;
     for _ in 0..20 {
-        let guard = run.measure_wait(lock.try_acquire()).await?;
+        let guard = run.measure_wait(lock.acquire_now().or_none()).await?;
         run.record_call_outcome(guard.is_some());
     }
     Ok(())
@@ -105,15 +105,15 @@ pub(super) async fn rw_lock_tries(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, number| {
         let lock = RwLock::new(client, "/lock")?;
         let reader = if number % 4 == 0 {
-            let writer = match lock.try_write().await? {
+            let writer = match lock.write_now().or_none().await? {
                 Some(writer) => writer,
-                None => lock.write_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a writer has starved")?,
+                None => lock.write_within(ACQUIRE_TIMEOUT).await?,
             };
             writer.downgrade().await?
         } else {
-            match lock.try_read().await? {
+            match lock.read_now().or_none().await? {
                 Some(reader) => reader,
-                None => lock.read_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a reader has starved")?,
+                None => lock.read_within(ACQUIRE_TIMEOUT).await?,
             }
         };
         ensure(!lock.contenders().await?.is_empty(), "the reader is not listed")?;
@@ -122,13 +122,13 @@ pub(super) async fn rw_lock_tries(run: &Run) -> Fallible {
     .await
 }
 
-/// Client `n` needs locks `n` and `n + 1`. It waits for them only if `try_acquire` fails.
+/// Client `n` needs locks `n` and `n + 1`. It waits for them only if `acquire_now` fails.
 pub(super) async fn multi_lock_tries(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, number| {
         let locks = MultiLock::new(client, [number, number + 1].map(|lock| format!("/locks/{lock}")))?;
-        let guards = match locks.try_acquire().await? {
+        let guards = match locks.acquire_now().or_none().await? {
             Some(guards) => guards,
-            None => locks.acquire_timeout(ACQUIRE_TIMEOUT).await?.ok_or("a contender has starved")?,
+            None => locks.acquire_within(ACQUIRE_TIMEOUT).await?,
         };
         let never_changed = std::future::pending::<()>();
         guards.run(work_under_guard(run, guards.lost(), never_changed)).await?
@@ -141,7 +141,7 @@ pub(super) async fn simultaneous_tries(run: &Run) -> Fallible {
     let clients = run.connect_clients(20).await?;
     run.start_measuring_with_fault_at_ms(SHORT_FAULT_DELAY_MS).await;
     let leases = run.measure_concurrently(&clients, async |client| {
-        Ok(Semaphore::new(client, "/semaphore", 100)?.try_acquire().await?)
+        Ok(Semaphore::new(client, "/semaphore", 100)?.acquire_now().or_none().await?)
     });
     leases.await?.iter().for_each(|lease| run.record_call_outcome(lease.is_some()));
     Ok(())
@@ -153,9 +153,9 @@ pub(super) async fn several_leases(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, number| {
         let semaphore = Semaphore::new(client, "/semaphore", 4)?;
         let leases = match number % 3 {
-            0 => semaphore.acquire_timeout(ACQUIRE_TIMEOUT).await?.map(|lease| vec![lease]),
-            1 => semaphore.acquire_many_timeout(2, ACQUIRE_TIMEOUT).await?,
-            _ => match semaphore.try_acquire_many(2).await? {
+            0 => semaphore.acquire_within(ACQUIRE_TIMEOUT).or_none().await?.map(|lease| vec![lease]),
+            1 => semaphore.acquire_many_within(2, ACQUIRE_TIMEOUT).or_none().await?,
+            _ => match semaphore.acquire_many_now(2).or_none().await? {
                 Some(leases) => Some(leases),
                 None => Some(semaphore.acquire_many(2).await?),
             },

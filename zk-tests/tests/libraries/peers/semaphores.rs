@@ -108,7 +108,7 @@ fn leases_are_shared_in_the_order_of_arrival() {
         let first = start_peer_acquire(&peers[0], "/leases", 3).wait_for_guard();
         let both = block_on(semaphore(&client).acquire_many(2)).unwrap();
         assert_eq!(peers[1].request("semaphore try /leases 3"), "no");
-        assert!(block_on(semaphore(&client).try_acquire()).unwrap().is_none());
+        assert!(block_on(semaphore(&client).acquire_now().or_none()).unwrap().is_none());
 
         let mut theirs = start_peer_acquire(&peers[1], "/leases", 3);
         theirs.assert_waiting();
@@ -133,10 +133,11 @@ fn leases_are_shared_in_the_order_of_arrival() {
     });
 }
 
-/// Makes twenty calls of `try_acquire` at once, and returns their leases.
+/// Makes twenty calls of `acquire_now` at once, and returns their leases.
 fn try_simultaneously(semaphore: &Semaphore) -> Vec<Lease> {
     std::thread::scope(|scope| {
-        let tries: Vec<_> = (0..20).map(|_| scope.spawn(|| semaphore.try_acquire().wait().unwrap())).collect();
+        let tries: Vec<_> =
+            (0..20).map(|_| scope.spawn(|| semaphore.acquire_now().or_none().wait().unwrap())).collect();
         tries.into_iter().filter_map(|attempt| attempt.join().unwrap()).collect()
     })
 }

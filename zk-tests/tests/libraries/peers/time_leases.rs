@@ -86,6 +86,6 @@ fn both_sides_share_a_set_of_leases() {
     let ours = MultiTimeLease::new(&client, "/leases", 2, "ours", SystemTime::now).unwrap();
 
     assert_eq!(kazoo.request("leases obtain /leases 2 first 3600"), "yes");
-    assert_eq!(block_on(ours.try_obtain(HOUR)).unwrap().map(|(number, _)| number), Some(1));
+    assert_eq!(block_on(ours.obtain_now(HOUR).or_none()).unwrap().map(|(number, _)| number), Some(1));
     assert_eq!(kazoo.request("leases obtain /leases 2 third 3600"), "no");
 }

@@ -230,14 +230,14 @@ async fn every_lock_and_registration_of_an_ended_client_yields() {
 
     assert_each_yields!(
         lock.acquire(),
-        lock.try_acquire(),
-        lock.acquire_timeout(SECOND),
+        lock.acquire_now(),
+        lock.acquire_within(SECOND),
         lock.participants(),
         rw_lock.read(),
         rw_lock.write(),
         multi_lock.acquire(),
         semaphore.acquire(),
-        semaphore.try_acquire(),
+        semaphore.acquire_now(),
         lease.try_obtain(SECOND),
         barrier.wait(),
         barrier.set(),

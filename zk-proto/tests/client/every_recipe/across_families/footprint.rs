@@ -10,18 +10,18 @@ fn the_futures_of_common_recipes_are_small() {
         let client = &env.client;
         let lock = Lock::new(client, "/lock").unwrap();
         assert_size(lock.acquire(), MAX_BYTES);
-        assert_size(lock.try_acquire(), MAX_BYTES);
-        assert_size(lock.acquire_timeout(SECOND), MAX_BYTES);
+        assert_size(lock.acquire_now(), MAX_BYTES);
+        assert_size(lock.acquire_within(SECOND), MAX_BYTES);
         assert_size(lock.acquire().await.unwrap().release(), MAX_BYTES);
 
         let rw_lock = RwLock::new(client, "/rw").unwrap();
-        assert_size(rw_lock.read_timeout(SECOND), MAX_BYTES);
-        assert_size(rw_lock.write_timeout(SECOND), MAX_BYTES);
-        assert_size(MultiLock::new(client, ["/a", "/b"]).unwrap().acquire_timeout(SECOND), MAX_BYTES);
+        assert_size(rw_lock.read_within(SECOND), MAX_BYTES);
+        assert_size(rw_lock.write_within(SECOND), MAX_BYTES);
+        assert_size(MultiLock::new(client, ["/a", "/b"]).unwrap().acquire_within(SECOND), MAX_BYTES);
         let semaphore = Semaphore::new(client, "/semaphore", 2).unwrap();
         assert_size(semaphore.acquire(), MAX_BYTES);
-        assert_size(semaphore.acquire_timeout(SECOND), MAX_BYTES);
-        assert_size(DoubleBarrier::new(client, "/barrier", 2).unwrap().enter_timeout(SECOND), MAX_BYTES);
+        assert_size(semaphore.acquire_within(SECOND), MAX_BYTES);
+        assert_size(DoubleBarrier::new(client, "/barrier", 2).unwrap().enter_within(SECOND), MAX_BYTES);
 
         let queue = Queue::new(client, "/queue").unwrap();
         assert_size(queue.put(b""), MAX_BYTES);

@@ -62,13 +62,13 @@ fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
         let calls = async {
             assert_time_out!(
                 &env,
-                lock.try_acquire(),
+                lock.acquire_now(),
                 lock.contenders(),
                 lock.participants(),
-                multi_lock.try_acquire()
+                multi_lock.acquire_now()
             );
-            assert_time_out!(&env, rw_lock.try_read(), rw_lock.try_write(), rw_lock.contenders(), writer.downgrade());
-            assert_time_out!(&env, semaphore.try_acquire(), semaphore.leases(), discovery.services());
+            assert_time_out!(&env, rw_lock.read_now(), rw_lock.write_now(), rw_lock.contenders(), writer.downgrade());
+            assert_time_out!(&env, semaphore.acquire_now(), semaphore.leases(), discovery.services());
         };
         env.while_disconnected(calls).await;
         env.wait_for_retries().await;

@@ -155,17 +155,18 @@ impl Worker<Holding> {
         }
     }
 
-    /// Works for a while without checking the guard, while the same client calls `try_acquire`.
+    /// Works for a while without checking the guard, while the same client calls `acquire_now`.
     ///
     /// The program never learns of a loss during this work, so the client must keep the guard's
-    /// node, and `try_acquire` must find the lock taken. It may succeed only in a later session,
+    /// node, and `acquire_now` must find the lock taken. It may succeed only in a later session,
     /// because the server deletes the node when the guard's session expires.
     async fn work_while_trying_to_acquire(&self, lock: &Lock, guard: &LockGuard, session_timeout: Duration) {
         // Long enough for an outage to cause a presumed loss, and for more calls after it.
         let end = self.now() + session_timeout * 3;
         while self.now() < end && self.sleep_up_to_ms(1_000).await.is_ok() {
             // The outer `None` is an error, and the inner one means that the lock is taken.
-            let Some(Some(second)) = self.call_or_check_error(&[lock.path()], lock.try_acquire()).await else {
+            let Some(Some(second)) = self.call_or_check_error(&[lock.path()], lock.acquire_now().or_none()).await
+            else {
                 continue;
             };
             let is_later_session = second.session() != guard.session();

@@ -90,8 +90,8 @@ impl Worker<Locks> {
         let mut polls = 0;
         let call = async {
             match attempt {
-                Attempt::Try => lock.try_acquire().await,
-                Attempt::Timeout(limit) => lock.acquire_timeout(limit).await,
+                Attempt::Try => lock.acquire_now().or_none().await,
+                Attempt::Timeout(limit) => lock.acquire_within(limit).or_none().await,
                 Attempt::Cancel(_) | Attempt::Wait => lock.acquire().await.map(Some),
             }
         };

@@ -84,8 +84,8 @@ impl Worker<MultiLocks> {
         }
         let call = async {
             match attempt {
-                Attempt::Try => locks.try_acquire().await,
-                Attempt::Timeout(limit) => locks.acquire_timeout(limit).await,
+                Attempt::Try => locks.acquire_now().or_none().await,
+                Attempt::Timeout(limit) => locks.acquire_within(limit).or_none().await,
                 Attempt::Cancel(_) | Attempt::Wait => locks.acquire().await.map(Some),
             }
         };

@@ -243,8 +243,8 @@ impl Worker<Holders> {
 
 async fn acquire_read(lock: &RwLock, attempt: Attempt) -> Result<Option<AnyGuard>, Error> {
     let guard = match attempt {
-        Attempt::Try => lock.try_read().await?,
-        Attempt::Timeout(limit) => lock.read_timeout(limit).await?,
+        Attempt::Try => lock.read_now().or_none().await?,
+        Attempt::Timeout(limit) => lock.read_within(limit).or_none().await?,
         Attempt::Cancel(_) | Attempt::Wait => Some(lock.read().await?),
     };
     Ok(guard.map(AnyGuard::Read))
@@ -252,8 +252,8 @@ async fn acquire_read(lock: &RwLock, attempt: Attempt) -> Result<Option<AnyGuard
 
 async fn acquire_write(lock: &RwLock, attempt: Attempt) -> Result<Option<AnyGuard>, Error> {
     let guard = match attempt {
-        Attempt::Try => lock.try_write().await?,
-        Attempt::Timeout(limit) => lock.write_timeout(limit).await?,
+        Attempt::Try => lock.write_now().or_none().await?,
+        Attempt::Timeout(limit) => lock.write_within(limit).or_none().await?,
         Attempt::Cancel(_) | Attempt::Wait => Some(lock.write().await?),
     };
     Ok(guard.map(AnyGuard::Write))

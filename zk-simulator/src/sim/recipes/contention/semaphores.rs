@@ -173,8 +173,8 @@ impl Worker<Holders> {
         }
         let call = async {
             match attempt {
-                Attempt::Try => semaphore.try_acquire_many(count).await,
-                Attempt::Timeout(limit) => semaphore.acquire_many_timeout(count, limit).await,
+                Attempt::Try => semaphore.acquire_many_now(count).or_none().await,
+                Attempt::Timeout(limit) => semaphore.acquire_many_within(count, limit).or_none().await,
                 Attempt::Cancel(_) | Attempt::Wait => semaphore.acquire_many(count).await.map(Some),
             }
         };

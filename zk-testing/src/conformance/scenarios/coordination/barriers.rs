@@ -148,7 +148,7 @@ pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestCont
 
     // `ready` is older than this member's node, and no earlier member is inside, so it is a
     // leftover. The member deletes it, and then times out waiting for a second member.
-    assert!(with_timeout(barrier.enter_timeout(Duration::from_millis(20))).await.unwrap().is_none());
+    assert!(with_timeout(barrier.enter_within(Duration::from_millis(20)).or_none()).await.unwrap().is_none());
     assert!(client.exists("/stale/ready").await.unwrap().is_none(), "the stale `ready` is deleted");
 }
 

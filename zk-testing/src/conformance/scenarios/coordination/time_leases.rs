@@ -115,15 +115,15 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
         let clock = clock.clone();
         MultiTimeLease::new(&client, "/leases/many", lease_count, holder, move || clock.now()).unwrap()
     };
-    assert_eq!(with_timeout(lease("a").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(1))));
-    assert_eq!(with_timeout(lease("b").try_obtain(2 * HOUR)).await.unwrap(), Some((1, at_hour(2))));
-    assert_eq!(with_timeout(lease("c").try_obtain(HOUR)).await.unwrap(), None);
+    assert_eq!(with_timeout(lease("a").obtain_now(HOUR).or_none()).await.unwrap(), Some((0, at_hour(1))));
+    assert_eq!(with_timeout(lease("b").obtain_now(2 * HOUR).or_none()).await.unwrap(), Some((1, at_hour(2))));
+    assert_eq!(with_timeout(lease("c").obtain_now(HOUR).or_none()).await.unwrap(), None);
     // A renewal replaces the expiry, even with an earlier one.
-    assert_eq!(with_timeout(lease("b").try_obtain(HOUR)).await.unwrap(), Some((1, at_hour(1))), "renewed");
+    assert_eq!(with_timeout(lease("b").obtain_now(HOUR).or_none()).await.unwrap(), Some((1, at_hour(1))), "renewed");
 
     clock.advance_hours(1);
     // Both leases have expired, and `c` gets the lower index.
-    assert_eq!(with_timeout(lease("c").try_obtain(HOUR)).await.unwrap(), Some((0, at_hour(2))));
+    assert_eq!(with_timeout(lease("c").obtain_now(HOUR).or_none()).await.unwrap(), Some((0, at_hour(2))));
 }
 
 /// Both calls must report success despite the lost reply. In particular, `give_up` may find on a

@@ -17,7 +17,7 @@ pub(super) async fn lock(round: &Round) -> Verdict {
     let guard = Lock::new(&round.actor, &round.path)?.acquire().await?;
     round.linger().await?;
     let rival = Lock::new(&round.witness, &round.path)?;
-    let second = rival.try_acquire().await?;
+    let second = rival.acquire_now().or_none().await?;
     round.check_sole_holder(guard.transaction(), second.is_some()).await?;
     let (next, ()) = try_zip(rival.acquire(), guard.release()).await?;
     Ok(next.release().await?)
@@ -27,7 +27,7 @@ pub(super) async fn rw_lock(round: &Round) -> Verdict {
     let writer = RwLock::new(&round.actor, &round.path)?.write().await?;
     round.linger().await?;
     let rival = RwLock::new(&round.witness, &round.path)?;
-    let second = rival.try_read().await?;
+    let second = rival.read_now().or_none().await?;
     round.check_sole_holder(writer.transaction(), second.is_some()).await?;
     let (next, ()) = try_zip(rival.read(), writer.release()).await?;
     Ok(next.release().await?)
@@ -37,7 +37,7 @@ pub(super) async fn semaphore(round: &Round) -> Verdict {
     let lease = Semaphore::new(&round.actor, &round.path, 1)?.acquire().await?;
     round.linger().await?;
     let rival = Semaphore::new(&round.witness, &round.path, 1)?;
-    let second = rival.try_acquire().await?;
+    let second = rival.acquire_now().or_none().await?;
     round.check_sole_holder(lease.transaction(), second.is_some()).await?;
     lease.release().await?;
     Ok(rival.acquire().await?.release().await?)
@@ -47,7 +47,7 @@ pub(super) async fn multi_lock(round: &Round) -> Verdict {
     let guard = MultiLock::new(&round.actor, [round.child("a"), round.child("b")])?.acquire().await?;
     round.linger().await?;
     let rival = MultiLock::new(&round.witness, [round.child("b"), round.child("c")])?;
-    let second = rival.try_acquire().await?;
+    let second = rival.acquire_now().or_none().await?;
     round.check_sole_holder(guard.transaction(), second.is_some()).await?;
     let (next, ()) = try_zip(rival.acquire(), guard.release()).await?;
     Ok(next.release().await?)
@@ -58,12 +58,12 @@ pub(super) async fn time_leases(round: &Round) -> Verdict {
     let several = |client, holder| MultiTimeLease::new(client, &round.child("several"), 2, holder, SystemTime::now);
     let first = single(&round.actor, "actor")?.try_obtain(LEASE_TIME).await?;
     check_equal("a free lease is obtained", matches!(first, Leased::Obtained { .. }), true)?;
-    let first_slot = several(&round.actor, "actor")?.try_obtain(LEASE_TIME).await?;
+    let first_slot = several(&round.actor, "actor")?.obtain_now(LEASE_TIME).or_none().await?;
     check_equal("one of two free leases is obtained", first_slot.is_some(), true)?;
     round.linger().await?;
     let second = single(&round.witness, "witness")?.try_obtain(LEASE_TIME).await?;
     check_equal("the lease is still held", matches!(second, Leased::Held { .. }), true)?;
-    let second_slot = several(&round.witness, "witness")?.try_obtain(LEASE_TIME).await?;
+    let second_slot = several(&round.witness, "witness")?.obtain_now(LEASE_TIME).or_none().await?;
     let free_slot = first_slot.map(|(slot, _)| 1 - slot);
     check_equal("the second holder's lease", second_slot.map(|(slot, _)| slot), free_slot)
 }

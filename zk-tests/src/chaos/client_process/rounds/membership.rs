@@ -38,7 +38,7 @@ pub(super) async fn partitioner(round: &Round) -> Verdict {
     let partition = share.next().await?;
     round.linger().await?;
     // A member owns the partition by holding this lock.
-    let second = Lock::new(&round.witness, &round.child("locks/only"))?.try_acquire().await?;
+    let second = Lock::new(&round.witness, &round.child("locks/only"))?.acquire_now().or_none().await?;
     round.check_sole_holder(partition.held().transaction(), second.is_some()).await?;
     partition.release().await?;
     share.leave().await?;

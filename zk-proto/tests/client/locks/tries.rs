@@ -1,4 +1,4 @@
-//! `try_acquire` and similar calls (*tries*), which take a lock or a lease only if it is free.
+//! `acquire_now` and similar calls (*tries*), which take a lock or a lease only if it is free.
 //!
 //! Dropping a guard deletes its node in the background. A try must not fail just because its own
 //! client's deletion is still pending, so it waits up to a second for that. Replies take no virtual
@@ -8,11 +8,11 @@
 
 use crate::prelude::*;
 
-fn assert_repeated_tries_succeed<T>(try_acquire: impl AsyncFn(&Client) -> Option<T>) {
+fn assert_repeated_tries_succeed<T>(acquire_now: impl AsyncFn(&Client) -> Option<T>) {
     run_with_short_session(async |env| {
         for attempt in 0..5 {
             // The guard is dropped right away, so the next try starts with that deletion pending.
-            let took = timed(&env, async { assert!(try_acquire(&env.client).await.is_some(), "{attempt}") }).await;
+            let took = timed(&env, async { assert!(acquire_now(&env.client).await.is_some(), "{attempt}") }).await;
             assert_eq!(took, Duration::ZERO);
         }
     });
@@ -21,19 +21,25 @@ fn assert_repeated_tries_succeed<T>(try_acquire: impl AsyncFn(&Client) -> Option
 #[test]
 fn a_try_succeeds_right_after_its_client_dropped_the_guard() {
     let lock = |client: &Client| Lock::new(client, "/l").unwrap();
-    assert_repeated_tries_succeed(async |client| lock(client).try_acquire().await.unwrap());
-    assert_repeated_tries_succeed(async |client| lock(&client.chroot("/app").unwrap()).try_acquire().await.unwrap());
-    assert_repeated_tries_succeed(async |client| lock(client).node_prefix("n_").unwrap().try_acquire().await.unwrap());
-    assert_repeated_tries_succeed(async |client| RwLock::new(client, "/l").unwrap().try_write().await.unwrap());
+    assert_repeated_tries_succeed(async |client| lock(client).acquire_now().or_none().await.unwrap());
     assert_repeated_tries_succeed(async |client| {
-        MultiLock::new(client, ["/l", "/m"]).unwrap().try_acquire().await.unwrap()
+        lock(&client.chroot("/app").unwrap()).acquire_now().or_none().await.unwrap()
     });
     assert_repeated_tries_succeed(async |client| {
-        Semaphore::new(client, "/s", 2).unwrap().try_acquire_many(2).await.unwrap()
+        lock(client).node_prefix("n_").unwrap().acquire_now().or_none().await.unwrap()
+    });
+    assert_repeated_tries_succeed(async |client| {
+        RwLock::new(client, "/l").unwrap().write_now().or_none().await.unwrap()
+    });
+    assert_repeated_tries_succeed(async |client| {
+        MultiLock::new(client, ["/l", "/m"]).unwrap().acquire_now().or_none().await.unwrap()
+    });
+    assert_repeated_tries_succeed(async |client| {
+        Semaphore::new(client, "/s", 2).unwrap().acquire_many_now(2).or_none().await.unwrap()
     });
     for layout in [SemaphoreLayout::Curator, SemaphoreLayout::Kazoo] {
         assert_repeated_tries_succeed(async |client| {
-            Semaphore::new(client, "/s", 1).unwrap().layout(layout).try_acquire().await.unwrap()
+            Semaphore::new(client, "/s", 1).unwrap().layout(layout).acquire_now().or_none().await.unwrap()
         });
     }
 }
@@ -53,7 +59,7 @@ fn a_try_gives_up_after_a_second_if_a_deletion_is_delayed() {
         env.client.connected().await.unwrap();
         drop(held);
 
-        let took = timed(&env, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
+        let took = timed(&env, async { assert!(lock.acquire_now().or_none().await.unwrap().is_none()) }).await;
 
         assert_eq!(took, SECOND);
     });
@@ -67,7 +73,7 @@ fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
         env.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
         drop(held);
 
-        let took = timed(&env, async { assert!(lock.try_acquire().await.unwrap().is_none()) }).await;
+        let took = timed(&env, async { assert!(lock.acquire_now().or_none().await.unwrap().is_none()) }).await;
 
         // `NoAuth` is not transient, so waiting would not help.
         assert_eq!(took, Duration::ZERO);
@@ -80,7 +86,7 @@ fn simultaneous_tries_get_all_free_leases_and_no_more() {
         run_with_short_session(async |env| {
             let start = |client| {
                 let semaphore = Semaphore::new(client, "/s", max).unwrap();
-                env.spawn(async move { semaphore.try_acquire().await.unwrap() })
+                env.spawn(async move { semaphore.acquire_now().or_none().await.unwrap() })
             };
             let tries: Vec<_> = [&env.client, &env.other_client].repeat(10).into_iter().map(start).collect();
 
@@ -111,7 +117,7 @@ fn a_try_for_several_leases_ignores_the_later_node_of_another_try() {
             (is_list && lists == 2).then_some(Fault::Refuse(ErrorCode::ThrottledOp))
         });
         let semaphore = Semaphore::new(&env.client, "/s", 2).unwrap();
-        let trying = env.spawn(async move { semaphore.try_acquire_many(2).await.unwrap() });
+        let trying = env.spawn(async move { semaphore.acquire_many_now(2).or_none().await.unwrap() });
         env.sleep_ms(1).await;
         assert!(env.children("/s/leases").len() == 2 && !trying.is_finished());
 
@@ -131,7 +137,7 @@ fn a_try_does_not_overtake_a_call_that_waits_for_leases() {
         env.sleep_ms(1).await;
 
         // Only one of the two leases is held, but the waiter has asked for the other one first.
-        assert!(semaphore(&env.client).try_acquire().await.unwrap().is_none());
+        assert!(semaphore(&env.client).acquire_now().or_none().await.unwrap().is_none());
 
         drop(held);
         assert_eq!(waiting.await.len(), 2);
@@ -165,12 +171,12 @@ fn a_release_wakes_no_acquire_of_another_lock() {
 
 /// Asserts that of 20 simultaneous tries on `/l`, `winners` succeed and no other creates a node.
 #[track_caller]
-fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Client) -> Option<T>) {
+fn assert_only_winners_create<T>(winners: usize, acquire_now: impl AsyncFn(&Client) -> Option<T>) {
     let count_writes = |tries| {
         run_with_short_session(async |env| {
             // Create all parents in advance, so that the first winner needs no extra writes.
             env.other_client.multi().create("/l", b"").create("/l/leases", b"").create("/l/locks", b"").await.unwrap();
-            let guards = futures_util::future::join_all((0..tries).map(|_| try_acquire(&env.client))).await;
+            let guards = futures_util::future::join_all((0..tries).map(|_| acquire_now(&env.client))).await;
             assert_eq!(guards.iter().flatten().count(), winners.min(tries));
             env.requests().iter().filter(|request| request.op.is_write()).count()
         })
@@ -183,18 +189,20 @@ fn assert_only_winners_create<T>(winners: usize, try_acquire: impl AsyncFn(&Clie
 fn simultaneous_tries_of_one_client_create_no_node_that_cannot_win() {
     let rw_lock = |client: &Client| RwLock::new(client, "/l").unwrap();
     let semaphore = |client: &Client| Semaphore::new(client, "/l", 3).unwrap();
-    assert_only_winners_create(1, async |client| Lock::new(client, "/l").unwrap().try_acquire().await.unwrap());
-    assert_only_winners_create(1, async |client| rw_lock(client).try_write().await.unwrap());
-    assert_only_winners_create(20, async |client| rw_lock(client).try_read().await.unwrap());
-    assert_only_winners_create(3, async |client| semaphore(client).try_acquire().await.unwrap());
-    assert_only_winners_create(1, async |client| semaphore(client).try_acquire_many(2).await.unwrap());
+    assert_only_winners_create(1, async |client| {
+        Lock::new(client, "/l").unwrap().acquire_now().or_none().await.unwrap()
+    });
+    assert_only_winners_create(1, async |client| rw_lock(client).write_now().or_none().await.unwrap());
+    assert_only_winners_create(20, async |client| rw_lock(client).read_now().or_none().await.unwrap());
+    assert_only_winners_create(3, async |client| semaphore(client).acquire_now().or_none().await.unwrap());
+    assert_only_winners_create(1, async |client| semaphore(client).acquire_many_now(2).or_none().await.unwrap());
 }
 
 #[test]
 fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
     run_with_short_session(async |env| {
         let lock = Lock::new(&env.client, "/l").unwrap();
-        let mut cancelled = Box::pin(lock.try_acquire());
+        let mut cancelled = Box::pin(lock.acquire_now().or_none());
         // Poll only until the server has the node, so that the try never sees the create's reply.
         while env.ephemerals().is_empty() {
             assert!(poll_once(&mut cancelled).await.is_none());
@@ -203,7 +211,7 @@ fn a_try_that_is_cancelled_while_it_creates_its_node_does_not_block_the_next() {
 
         drop(cancelled);
 
-        assert!(lock.try_acquire().await.unwrap().is_some());
+        assert!(lock.acquire_now().or_none().await.unwrap().is_some());
     });
 }
 
@@ -212,12 +220,12 @@ fn a_try_to_read_waits_for_the_removal_of_a_writer_but_not_of_a_reader() {
     run_with_short_session(async |env| {
         let lock = RwLock::new(&env.client, "/l").unwrap();
         drop(lock.write().await.unwrap());
-        let reader = lock.try_read().await.unwrap().unwrap();
+        let reader = lock.read_now().await.unwrap();
         // Keep the reader's deletion pending. Readers share the lock, so its node blocks no reader.
         env.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
         drop(reader);
 
-        let took = timed(&env, async { assert!(lock.try_read().await.unwrap().is_some()) }).await;
+        let took = timed(&env, async { assert!(lock.read_now().or_none().await.unwrap().is_some()) }).await;
 
         assert_eq!(took, Duration::ZERO);
     });
