@@ -143,7 +143,7 @@ fn bound_results_are_silent(client: &Client, lock: &Lock, lease: &TimeLease) {
 /// outcome. The type is empty for a free function, and begins with `$` inside a macro.
 fn find_calls(folder: &Path, found: &mut BTreeSet<(String, String)>) {
     const RESULTS: [&str; 9] =
-        ["AcquireCall", "Guard", "Lease", "Outcome", "Delivery", "Partition", "Put", "Settled", "Taken"];
+        ["AcquireCall", "Guard", "Lease", "Outcome", "Delivery", "<Partition,", "Put", "Settled", "Taken"];
     let first_word = |text: &str| text.split(['<', '(', ' ']).next().unwrap().to_string();
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
