@@ -8,6 +8,7 @@
 // Tests that send signals or run shells need Unix, and only they use some of the helpers.
 #![cfg_attr(not(unix), allow(dead_code, unused_imports))]
 
+mod ambiguous_owners;
 mod commands;
 #[cfg(unix)]
 mod errors;
