@@ -202,6 +202,57 @@ fn data_that_only_resembles_a_redirection_is_stored() {
 }
 
 #[test]
+fn a_line_that_sh_would_continue_is_refused_and_stops_the_script() {
+    const MESSAGE: &str = r"line 1: a final \ continues no line";
+    for script in [
+        "rm -r /app \\\n  --dry-run",
+        "rm -r /app \\ \r\n  --dry-run\r\n",
+        "zk rm -r /app \\ # first look\n  --dry-run",
+        "rm -r /app \\",
+        "\\\nrm /a",
+        "set /a new \\\n  --version 7",
+        // The second lines are commands of the shell too.
+        "lock /l -- \\\n  rm /a",
+        "lock /l -- env A=\"b\" \\\n  rm /a",
+        // This is the place of an option's value, not of data.
+        "set /a --version \\\n  rm /a",
+    ] {
+        assert_refused("shell", script, MESSAGE);
+        assert_refused("shell -k", script, MESSAGE);
+    }
+    assert_refused("multi", "delete /a \\\n  --version 7", MESSAGE);
+
+    let (outcome, _) = run("shell", "rm -r /app --auth digest:u:hunter2 \\\n  --dry-run");
+
+    assert!(!outcome.stderr.contains("hunter2"), "{outcome}");
+    outcome.fails(exit::USAGE, &[MESSAGE]);
+}
+
+#[test]
+fn a_backslash_that_is_data_quoted_or_in_a_comment_continues_no_line() {
+    for (line, data) in [
+        (r"set /a \", r"\"),
+        (r"set /a \ # the separator", r"\"),
+        (r"set /a \ --version 0", r"\"),
+        (r"set -v 0 /a \", r"\"),
+        (r"zk set --max-size 1M /a \", r"\"),
+        (r"set /a \\", r"\\"),
+        (r"set /a C:\dir\", r"C:\dir\"),
+        (r"set /a 'x \ y'", r"x \ y"),
+        (r"set /a new # see \", "new"),
+        (r"find /a --data \", "keep"),
+        (r"rm -f '\'", "keep"),
+        (r"get /missing # see \", "keep"),
+    ] {
+        let (outcome, nodes) = run("shell -k", &format!("{line}\nrm /b"));
+
+        let mut expected = initial_nodes_without(&["/b"]);
+        expected.insert("/a".into(), data.into());
+        assert_eq!(nodes, expected, "{outcome}");
+    }
+}
+
+#[test]
 fn a_relative_path_among_several_arguments_of_rm_refuses_them_all() {
     for arguments in ["rm -rf /app old", "rm -f /a old /b", "rm old /a", "rm -rn /a old", "rm -rf /a .", "rm - old"] {
         assert_refused(arguments, "/b", "nothing was changed");
