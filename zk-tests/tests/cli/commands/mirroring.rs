@@ -1,9 +1,12 @@
 //! `diff` and `mirror`, between two trees and two ensembles.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    net::Shutdown,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use zk_blocking::{Error, ErrorCode};
-use zk_testing::ensemble::shared;
+use zk_testing::ensemble::{Proxy, read_frame, shared};
 
 use crate::prelude::*;
 
@@ -284,4 +287,77 @@ fn follow_copies_what_changed_while_the_source_was_unreadable() {
 
     live_mirror.wait_for_stderr("following");
     assert_eq!(server.node("/b").unwrap().data.unwrap(), "new");
+}
+
+/// Starts a proxy that forwards reads of quota nodes only in groups of `group`. A client that waits
+/// for each reply before it sends the next read thus gets none.
+fn proxy_that_groups_quota_reads(server: &TestServer, group: usize) -> Proxy {
+    Proxy::start_with(server.address(), move |mut client, mut server| {
+        let mut forward_requests = move || -> std::io::Result<()> {
+            let mut waiting = Vec::new();
+            loop {
+                let request = read_frame(client)?;
+                // A read ends with its path, and then the flag for a watch.
+                let is_quota_read = request[8..12] == i32::from(OpCode::GetData).to_be_bytes()
+                    && (request.ends_with(b"/zookeeper_limits\0") || request.ends_with(b"/zookeeper_stats\0"));
+                if !is_quota_read {
+                    server.write_all(&request)?;
+                    continue;
+                }
+                waiting.push(request);
+                if waiting.len() == group {
+                    server.write_all(&std::mem::take(&mut waiting).concat())?;
+                }
+            }
+        };
+        thread::scope(|scope| {
+            scope.spawn(move || std::io::copy(&mut server, &mut client));
+            forward_requests().or_else(|_| server.shutdown(Shutdown::Both))
+        })
+    })
+    .unwrap()
+}
+
+#[test]
+fn follow_pipelines_its_reads_of_the_quotas_of_the_target() {
+    // Each quota has two nodes, and all reads fit into the minimum window.
+    const QUOTAS: usize = 10;
+    let (_source, zk) = in_memory();
+    let (target, on_target) = in_memory();
+    let script = |line: fn(usize) -> String| String::from_iter((0..QUOTAS).map(line));
+    for zk in [&zk, &on_target] {
+        zk.run_with_stdin("shell", script(|number| format!("create -p /a/{number}\n"))).ok();
+    }
+    on_target.run_with_stdin("shell", script(|number| format!("quota /a/{number} --hard-nodes 2\n"))).ok();
+    let proxy = proxy_that_groups_quota_reads(&target, 2 * QUOTAS);
+    let mut live_mirror = zk.start(&format!("mirror /a /a --no-quotas --follow --other {}", proxy.connect_string()));
+    let first = live_mirror.stderr_line();
+    assert!(first.contains("following"), "{first}");
+
+    zk.ok("create /a/0/new");
+
+    wait_until("the node is copied", || target.get("/a/0/new").is_some());
+    // Each batch sees the current limits.
+    on_target.ok("quota /a/9 --hard-nodes 1");
+    zk.ok("create /a/9/new");
+    live_mirror.wait_for_stderr("/a/9: the tree would have 2 nodes, and its hard quota is 1");
+}
+
+#[test]
+fn incomplete_and_unreadable_quotas_do_not_affect_the_others() {
+    let (_server, zk) = in_memory();
+    let limits = [1, 1, 1, 1, 2, 1];
+    for (name, limit) in limits.iter().enumerate() {
+        zk.run_with_stdin("shell", format!("create -p /a/{name}\nquota /a/{name} --hard-nodes {limit}")).ok();
+    }
+    zk.ok("rm /zookeeper/quota/a/0/zookeeper_stats /zookeeper/quota/a/1/zookeeper_limits");
+    zk.ok("acl set /zookeeper/quota/a/2/zookeeper_limits world:anyone:a");
+    zk.ok("acl set /zookeeper/quota/a/3/zookeeper_stats world:anyone:a");
+
+    let refused = Vec::from_iter((0..limits.len()).filter(|name| {
+        let outcome = zk.run_with_stdin("import -n --overwrite /a", format!(r#"[{{"path":"/{name}/new"}}]"#));
+        outcome.code != Some(0)
+    }));
+
+    assert_eq!(refused, [5]);
 }
