@@ -57,6 +57,54 @@ fn options_override_variables_which_override_properties() {
     Zk::without_server().run(&format!("{config_and_jaas} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);
 }
 
+/// `zk` must never dial its default address here, where a real server may listen. So each command
+/// fails earlier, at a missing `--tls-ca` file. A run with the test's own listener proves that first.
+#[test]
+fn a_properties_file_without_servers_warns_of_the_default_address() {
+    const WARNING: &str = "zk: warning: the properties file has no zookeeper.connect, so zk uses localhost:2181";
+    const STOP: &str = "--tls-ca /no/such/authority.pem";
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let own = listener.local_addr().unwrap();
+    let server = TestServer::start().unwrap();
+    let file = |name, contents: String| temp_file(&format!("{name}.properties"), contents.as_bytes());
+    let correct = file("correct", format!("zookeeper.connect={own}"));
+    let misspelled = file("misspelled", format!("zookeeper.conect={own}"));
+    let of_shell = file("of-shell", format!("zookeeper.connect={}", server.connect_string()));
+    let zk = Zk::on("");
+    let ways: [&dyn Fn(&str) -> Outcome; 4] = [
+        &|file| zk.run(&format!("--client-config {file} {STOP} ls /")),
+        &|file| zk.run(&format!("--client-config {file} {STOP} doctor")),
+        &|file| run_with_env(&zk, &format!("{STOP} lock /l -- true"), &[("ZK_CLIENT_CONFIG", file)]),
+        // The line's file replaces the shell's.
+        &|file| {
+            let line = format!("ls / --client-config {file} {STOP}");
+            zk.run_with_stdin(&format!("--client-config {of_shell} shell"), line)
+        },
+    ];
+    for run in ways {
+        let outcome = run(&correct);
+        assert!(outcome.stderr.contains("authority.pem") && !outcome.stderr.contains("warning"), "{outcome}");
+        assert!(listener.accept().is_err(), "zk has dialed: {outcome}");
+
+        let outcome = run(&misspelled);
+
+        assert_eq!(outcome.stderr.matches(WARNING).count(), 1, "{outcome}");
+    }
+}
+
+#[test]
+fn a_properties_file_needs_no_servers_if_another_source_names_them() {
+    let (server, zk) = in_memory();
+    let config = temp_file("no-servers.properties", b"zookeeper.session.timeout.ms=9000");
+
+    zk.ok(&format!("--client-config {config} ls /"));
+    Zk::without_server().ok(&format!("-s {} --client-config {config} ls /", server.connect_string()));
+    zk.run_with_stdin("shell", format!("ls / --client-config {config}")).ok();
+    // This command uses no server.
+    Zk::on("").ok(&format!("--client-config {config} digest bob:pw"));
+}
+
 #[test]
 fn an_unsupported_setting_is_named_before_any_connection() {
     let zk = Zk::without_server();
