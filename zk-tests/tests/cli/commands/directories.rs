@@ -141,6 +141,65 @@ fn an_upload_follows_links_within_its_directory_and_other_links_on_request() {
     assert_eq!([zk.ok("get /t/a"), zk.ok("get /u/..data/a"), zk.ok("get /u/key")], ["1", "1", "secret"]);
 }
 
+#[test]
+fn an_upload_resolves_links_at_any_depth_and_below_other_links() {
+    const OUT: &str = "leads out of the directory";
+    const LOOP: &str = "leads to a directory above it";
+    let (_server, zk) = in_memory();
+    // Each row has the directory to upload, links with their targets, and a part of the output.
+    type Links<'a> = &'a [(&'a str, &'a str)];
+    let table: &[(&str, Links<'_>, &str)] = &[
+        ("top", &[("top/a/b/z", "../../../top-old/key")], OUT),
+        ("top", &[("top/a/b/zknode.data", "../../../top-old/key")], OUT),
+        ("top", &[("top/a/z", "../c"), ("top/c/y", "../../top-old")], OUT),
+        ("top/a/b/..", &[("top/a/z", "../c")], OUT),
+        ("entry", &[("entry", "top"), ("top/a/z", "../../top-old")], OUT),
+        ("top/", &[("top/a/b/z", "../..")], LOOP),
+        ("./top/.", &[("top/a/z", "../c/"), ("top/c/z", "../a/")], LOOP),
+        ("entry", &[("entry", "top"), ("top/a/z", "../../entry")], LOOP),
+        ("-L top/a", &[("top/a/z", "..")], "top/a/z/a: this link leads to a directory above it"),
+        ("entry", &[("entry", "top"), ("top/c/z", "../../entry/a")], "+ /t/c/z/b/file"),
+    ];
+    for (arguments, links, expected) in table {
+        let folder =
+            folder_with_files("deep-links", &[("top/a/b/file", b""), ("top/c/file", b""), ("top-old/key", b"")]);
+        links.iter().for_each(|(link, target)| symlink(target, folder.join(link)).unwrap());
+
+        let mut upload = zk.command(&Vec::from_iter(format!("upload -n {arguments} /t").split(' ')));
+        let outcome = Outcome::of(upload.current_dir(&folder).output().unwrap());
+
+        assert!(outcome.to_string().contains(expected), "{links:?}: {outcome}");
+    }
+}
+
+/// Compares processor times, which depend little on the machine's load. Both trees have the same
+/// number of directories. In the one that is four times as deep, paths are four times as long. If
+/// each directory costs a visit of all its ancestors, it takes 16 times as long instead.
+#[test]
+#[cfg(target_os = "linux")]
+fn the_cost_of_a_directory_in_an_upload_is_linear_in_its_depth() {
+    const DIRECTORIES: usize = 800;
+    let (_server, zk) = in_memory();
+    let [shallow, deep] = [DIRECTORIES / 4, DIRECTORIES].map(|depth| {
+        let folder = empty_folder(&format!("depth-{depth}"));
+        for branch in 0..DIRECTORIES / depth {
+            let mut directory = folder.join(branch.to_string());
+            for _ in 0..depth {
+                fs::create_dir(&directory).unwrap();
+                directory.push("d");
+            }
+        }
+        let script = format!("LC_ALL=C TIMEFORMAT='%U %S'; time zk upload -n {} /t >/dev/null", folder.display());
+
+        let outcome = zk.run_in_bash(&script);
+
+        fs::remove_dir_all(folder).unwrap();
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        outcome.stderr.split_whitespace().map(|seconds| seconds.parse::<f64>().unwrap()).sum::<f64>()
+    });
+    assert!(deep < 8.0 * shallow, "{shallow} s, and {deep} s");
+}
+
 /// Files cannot store ACLs, so a download makes the files of protected nodes private to the user.
 #[test]
 fn a_protected_tree_stays_protected_after_download_and_upload() {
