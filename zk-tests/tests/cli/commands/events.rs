@@ -295,6 +295,46 @@ fn a_wait_that_times_out_exits_with_124() {
     zk.times_out("wait /a --data y", exit::TIMED_OUT, &["the node does not have this data"]);
 }
 
+/// Starts a `wait`, and calls `disturb` once its watch is set. Asserts that it times out with an
+/// unknown state, for this cause.
+#[track_caller]
+fn assert_state_is_unknown(arguments: &str, cause: &str, disturb: impl Fn(&TestServer, &Zk)) {
+    let stderr = with_growing_timeout(|timeout| {
+        let server = TestServer::builder().max_session_timeout(Duration::from_secs(120)).start().unwrap();
+        let zk = Zk::on(server.connect_string());
+        zk.ok("create /a x");
+        // With this session timeout, no heartbeat reveals a lost reply before the time is up.
+        let mut waiting = zk.start(&format!("--session-timeout 2m --timeout {timeout} wait {arguments}"));
+        wait_until("the watch is set", || !server.watches().is_empty() || waiting.child.try_wait().unwrap().is_some());
+
+        disturb(&server, &zk);
+
+        let Exited { status, stderr } = waiting.wait_for_exit();
+        println!("{status}: {stderr}");
+        let is_unknown = stderr.contains(&format!("the state of the node is unknown after {timeout}: {cause}"));
+        (status.code() == Some(exit::TIMED_OUT) && is_unknown).then_some(stderr)
+    });
+    assert!(!stderr.contains("still exists") && !stderr.contains("the node does not"), "{stderr}");
+}
+
+#[test]
+fn a_wait_that_is_cut_off_claims_nothing_about_the_node() {
+    for arguments in ["/b", "/a --gone", "/a --data y"] {
+        assert_state_is_unknown(arguments, "there is no connection", |server, _| {
+            server.refuse_connections(true);
+            server.cut_connections();
+        });
+    }
+}
+
+#[test]
+fn a_wait_whose_read_after_an_event_has_no_reply_claims_nothing_about_the_node() {
+    assert_state_is_unknown("/a --data y", "no reply in time", |server, zk| {
+        server.swallow_reply(OpCode::GetData);
+        zk.ok("set /a y");
+    });
+}
+
 #[test]
 fn wait_continues_after_a_session_expiry() {
     let (server, zk) = in_memory();

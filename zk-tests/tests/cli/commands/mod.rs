@@ -15,6 +15,8 @@ mod ephemerals;
 mod events;
 pub(crate) mod foreign_exports;
 #[cfg(unix)]
+mod initial_event;
+#[cfg(unix)]
 mod lock_and_elect;
 #[cfg(unix)]
 mod many_acls;

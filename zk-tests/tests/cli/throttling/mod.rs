@@ -1,9 +1,12 @@
 //! Commands on a server that refuses requests with `ThrottledOp`, as an overloaded one with
 //! `throttled_op_wait_time` does.
 
-mod proxy;
+pub(crate) mod proxy;
 
-use std::cell::Cell;
+use std::{
+    cell::Cell,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use self::proxy::{Request, Throttle};
 use crate::prelude::*;
@@ -223,4 +226,64 @@ fn a_signal_ends_the_resends() {
 
     wait_until("the session is closed", || server.sessions().is_empty());
     assert_eq!(export.wait_for_exit().status.signal(), Some(SIGTERM));
+}
+
+#[test]
+fn wait_resends_throttled_reads() {
+    let (server, _) = server_with_trees();
+    for line in ["wait /a", "wait /a/changed --data new", "wait /missing --gone"] {
+        let throttle = Throttle::start(&server, twice);
+
+        throttle.zk.ok(line);
+
+        assert_eq!(throttle.count(), 2, "{line}");
+    }
+}
+
+#[test]
+fn a_wait_knows_the_state_again_after_brief_throttling() {
+    let (server, _) = server_with_trees();
+    let throttle = Throttle::start(&server, twice);
+
+    throttle.zk.times_out("wait /missing", exit::TIMED_OUT, &["the node does not exist"]);
+}
+
+#[test]
+fn a_wait_that_stays_throttled_claims_nothing_about_the_node() {
+    let (server, _) = server_with_trees();
+    let throttle = Throttle::start(&server, |request| request.op == OpCode::Exists);
+
+    throttle.zk.times_out("wait /a", exit::TIMED_OUT, &["unknown after TIMEOUT: the server throttles the reads"]);
+}
+
+#[test]
+fn watch_warns_of_lasting_throttling_and_keeps_resending() {
+    let (server, _) = server_with_trees();
+    for op in [OpCode::AddWatch, OpCode::GetData] {
+        let is_overloaded = Arc::new(AtomicBool::new(true));
+        let shared = Arc::clone(&is_overloaded);
+        let throttle = Throttle::start(&server, move |request| request.op == op && shared.load(Ordering::Acquire));
+        let mut watch = with_growing_timeout(|timeout| {
+            let mut watch = throttle.zk.start(&format!("--timeout {timeout} watch --initial --data -n 1 /b/removed"));
+            let mut lines = std::iter::repeat_with(|| watch.stderr_line()).take_while(|line| !line.is_empty());
+            let has_warned = lines.any(|line| line.starts_with("zk: warning: /b/removed: the server throttles"));
+            has_warned.then_some(watch)
+        });
+
+        is_overloaded.store(false, Ordering::Release);
+
+        assert_eq!(watch.stdout_line(), "Resync /b/removed");
+        assert!(watch.wait_for_exit().status.success());
+    }
+}
+
+#[test]
+fn watch_does_not_warn_of_brief_throttling() {
+    let (server, _) = server_with_trees();
+    let throttle = Throttle::start(&server, twice);
+
+    let outcome = throttle.zk.run("--timeout 1h watch --initial --data -n 1 /a/changed");
+
+    assert_eq!(outcome.stderr, "zk: watching /a/changed\n");
+    outcome.exits_with(0, "Resync /a/changed\nnew\n", &[]);
 }

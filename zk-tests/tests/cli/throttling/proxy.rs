@@ -12,24 +12,24 @@ use zk_testing::ensemble::{Proxy, read_frame};
 
 use crate::prelude::*;
 
-pub(super) struct Request<'a> {
-    pub(super) op: OpCode,
+pub(crate) struct Request<'a> {
+    pub(crate) op: OpCode,
     /// How many equal requests have arrived, including this one.
-    pub(super) attempt: usize,
+    pub(crate) attempt: usize,
     body: &'a [u8],
 }
 
 impl Request<'_> {
     /// Returns whether the request's path begins with `prefix`.
-    pub(super) fn has_path_prefix(&self, prefix: &str) -> bool {
+    pub(crate) fn has_path_prefix(&self, prefix: &str) -> bool {
         // The path follows its length.
         self.body.get(4..).is_some_and(|path| path.starts_with(prefix.as_bytes()))
     }
 }
 
 /// Answers some requests with `ThrottledOp`. The server never gets those.
-pub(super) struct Throttle {
-    pub(super) zk: Zk,
+pub(crate) struct Throttle {
+    pub(crate) zk: Zk,
     state: Arc<Mutex<State>>,
     _proxy: Proxy,
 }
@@ -44,7 +44,7 @@ struct State {
 type ThrottledXids = Mutex<HashSet<Vec<u8>>>;
 
 impl Throttle {
-    pub(super) fn start(server: &TestServer, should_throttle: impl Fn(&Request<'_>) -> bool + Send + 'static) -> Self {
+    pub(crate) fn start(server: &TestServer, should_throttle: impl Fn(&Request<'_>) -> bool + Send + 'static) -> Self {
         let state = State { should_throttle: Box::new(should_throttle), attempts: HashMap::new(), throttled: 0 };
         let state = Arc::new(Mutex::new(state));
         let shared = Arc::clone(&state);
@@ -63,7 +63,7 @@ impl Throttle {
     }
 
     /// Returns how many requests have been throttled.
-    pub(super) fn count(&self) -> usize {
+    pub(crate) fn count(&self) -> usize {
         self.state.lock().unwrap().throttled
     }
 }
