@@ -257,6 +257,17 @@ fn a_wait_that_stays_throttled_claims_nothing_about_the_node() {
 }
 
 #[test]
+#[ignore = "nightly"]
+fn lasting_throttling_ends_a_wait_without_a_timeout() {
+    let (server, _) = server_with_trees();
+    let throttle = Throttle::start(&server, |request| request.op == OpCode::Exists);
+
+    throttle.zk.run("wait /a").fails(exit::ERROR, &["throttled"]);
+
+    assert!(throttle.count() > 1);
+}
+
+#[test]
 fn watch_warns_of_lasting_throttling_and_keeps_resending() {
     let (server, _) = server_with_trees();
     for op in [OpCode::AddWatch, OpCode::GetData] {
