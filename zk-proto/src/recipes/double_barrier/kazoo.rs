@@ -17,7 +17,8 @@ use crate::{
     recipes::support::{
         futures::join,
         guid::Guid,
-        protected::{self, NodeSpec, OwnNode},
+        own_node::OwnNode,
+        protected::{self, NodeSpec},
     },
 };
 

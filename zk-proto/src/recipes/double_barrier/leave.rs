@@ -8,7 +8,7 @@ use crate::{
     recipes::support::{
         cleanup::child,
         futures::{first, join},
-        protected::OwnNode,
+        own_node::OwnNode,
         recheck::CheckedWatcher,
         session::{ErrorClass, wait_if_retryable},
     },

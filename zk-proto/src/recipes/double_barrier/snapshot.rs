@@ -6,7 +6,7 @@ use crate::{
     client::{Error, Watcher},
     recipes::support::{
         futures::{join, now_or_never},
-        protected::OwnNode,
+        own_node::OwnNode,
         recheck::CheckedWatcher,
         session::retry_in_session,
     },

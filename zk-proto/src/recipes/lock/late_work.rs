@@ -10,7 +10,7 @@ use crate::{
     client::Client,
     recipes::support::{
         observable::Observable,
-        protected::OwnNode,
+        own_node::OwnNode,
         report::{Report, WORK_GRACE},
         session::sleep_while_open,
     },

@@ -40,7 +40,7 @@ use super::claim::{ClaimOutcome, ClaimTarget, why_unclaimable};
 use crate::{
     client::Error,
     code::CreateMode,
-    recipes::support::{cleanup::child, futures::join_all, node_to_delete::NodeToDelete, protected::OwnNode},
+    recipes::support::{cleanup::child, futures::join_all, node_to_delete::NodeToDelete, own_node::OwnNode},
     request::{Create2, OpResult},
 };
 
