@@ -56,3 +56,9 @@ id! {
     /// An opaque session id. Zero means none. Displayed in hexadecimal, as servers do.
     SessionId
 }
+
+impl SessionId {
+    /// No session: the `ephemeral_owner` of a persistent node, and the id in a connect request for
+    /// a new session or in the response for an expired one.
+    pub(crate) const NONE: Self = Self(0);
+}

@@ -470,7 +470,7 @@ impl RetriedCall<'_> {
             let has_existed = resend_error == Some(ErrorCode::NodeExists);
             return Ok(if has_existed { Finding::Unknown } else { Finding::NotApplied });
         };
-        let owner = if create.mode.is_ephemeral() { lost.session } else { SessionId(0) };
+        let owner = if create.mode.is_ephemeral() { lost.session } else { SessionId::NONE };
         let is_older_than_call = stat.czxid <= lost.last_zxid;
         if stat.ephemeral_owner != owner || is_older_than_call {
             return Ok(Finding::NotApplied);

@@ -120,13 +120,17 @@ impl Txn {
     }
 }
 
+/// The name of `CreateTxn::parent_cversion` in ZooKeeper's jute definition, and so in a
+/// `DecodeError`.
+const PARENT_CVERSION: &str = "parentCVersion";
+
 /// Decodes a create. Falls back to the format before 3.4, in which the record ends without the
 /// parent's `cversion`.
 fn decode_create(input: &mut Decoder) -> Result<CreateTxn, DecodeError> {
     let start = input.clone();
     match input.get() {
         Ok(create) => Ok(create),
-        Err(error) if error.field == "parentCVersion" => {
+        Err(error) if error.field == PARENT_CVERSION => {
             let mut old = start;
             let create = CreateTxn {
                 path: old.get()?,
@@ -181,4 +185,20 @@ fn decode_multi(input: &mut Decoder) -> Result<Vec<SubTxn>, DecodeError> {
         parts.push(SubTxn { op, txn });
     }
     Ok(parts)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails if `PARENT_CVERSION` differs from the name in the record's definition.
+    #[test]
+    fn a_create_from_before_3_4_has_no_parent_cversion() {
+        // The path `/a`, empty data, an empty ACL, and the flag `ephemeral`.
+        let record = Bytes::from_static(b"\0\0\0\x02/a\0\0\0\0\0\0\0\0\x01");
+
+        let create = decode_create(&mut Decoder::new(record)).unwrap();
+
+        assert_eq!((create.ephemeral, create.parent_cversion), (true, -1));
+    }
 }

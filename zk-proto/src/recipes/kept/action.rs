@@ -48,7 +48,7 @@ pub(super) enum Action {
 pub(super) fn next_action(stat: Option<&Stat>, view: &LocalView<'_>) -> Action {
     let Some(stat) = stat else { return Action::Create };
     // A persistent node has owner 0. A node of the wrong mode counts as another client's.
-    let wanted_owner = if view.is_ephemeral { view.session } else { SessionId(0) };
+    let wanted_owner = if view.is_ephemeral { view.session } else { SessionId::NONE };
     if stat.ephemeral_owner == wanted_owner {
         return match view.known {
             // The node's data is unchanged since this client last saw it.
@@ -84,7 +84,7 @@ mod tests {
     /// A session of another client.
     const OTHER: SessionId = SessionId(9);
     /// The `ephemeral_owner` of a persistent node.
-    const PERSISTENT: SessionId = SessionId(0);
+    const PERSISTENT: SessionId = SessionId::NONE;
 
     /// The last write to the node that the client knows of.
     const SEEN_WRITE: Zxid = Zxid(12);

@@ -110,7 +110,7 @@ impl ProvisionalName {
     /// Creates a name, which is final if the client has a session.
     pub(crate) fn new(client: &Client, stem: &str, format: NameFormat) -> Self {
         let session = client.session();
-        let provisional = format(stem, Guid::new(client, session.unwrap_or(SessionId(0))));
+        let provisional = format(stem, Guid::new(client, session.unwrap_or(SessionId::NONE)));
         let final_name = if session.is_some() { OnceLock::from(provisional.clone()) } else { OnceLock::new() };
         Self { stem: stem.to_string(), format, provisional, final_name: Arc::new(final_name) }
     }

@@ -4,6 +4,12 @@ use der::{ErrorKind, oid::ObjectIdentifier};
 
 use crate::tls::TlsError;
 
+// Unsupported algorithms that a message calls by name.
+const SCRYPT: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.11591.4.11");
+const PBMAC1: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.5.14");
+const PBE_SHA_1_RC4_128: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1.1");
+const PBE_SHA_1_RC4_40: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.1.2");
+
 /// Each message is printed after the name of the store or key, to which "it" refers.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
@@ -30,10 +36,10 @@ pub(super) enum Failure {
 impl Failure {
     /// Names an unsupported algorithm by its object identifier.
     pub(super) fn unsupported(id: ObjectIdentifier) -> Self {
-        Self::Unsupported(match id.to_string().as_str() {
-            "1.3.6.1.4.1.11591.4.11" => "scrypt".into(),
-            "1.2.840.113549.1.5.14" => "PBMAC1".into(),
-            "1.2.840.113549.1.12.1.1" | "1.2.840.113549.1.12.1.2" => "RC4".into(),
+        Self::Unsupported(match id {
+            SCRYPT => "scrypt".into(),
+            PBMAC1 => "PBMAC1".into(),
+            PBE_SHA_1_RC4_128 | PBE_SHA_1_RC4_40 => "RC4".into(),
             id => format!("the algorithm {id}"),
         })
     }

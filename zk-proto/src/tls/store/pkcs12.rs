@@ -35,6 +35,13 @@ const LOCAL_KEY_ID: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113
 /// Marks Java's trusted entries.
 const TRUSTED_KEY_USAGE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.113894.746875.1.1");
 
+// The hash functions of the MAC.
+const SHA_1: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.14.3.2.26");
+const SHA_224: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.4");
+const SHA_256: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.1");
+const SHA_384: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.2");
+const SHA_512: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.16.840.1.101.3.4.2.3");
+
 /// Returns whether the bytes begin as a store does: a sequence of definite length, and version 3.
 pub(super) fn is_pkcs12(bytes: &[u8]) -> bool {
     // A DER length below 0x80 is one byte. Otherwise its low bits count the length bytes that
@@ -76,12 +83,12 @@ fn read_with(store: &[u8], password: &str, budget: &mut IterationBudget) -> Resu
 }
 
 fn verify_mac(mac: &MacData, data: &[u8], password: &str, budget: &mut IterationBudget) -> Result<(), Failure> {
-    let check_mac = match mac.mac.algorithm.oid.to_string().as_str() {
-        "1.3.14.3.2.26" => mac_matches::<sha1::Sha1>,
-        "2.16.840.1.101.3.4.2.4" => mac_matches::<sha2::Sha224>,
-        "2.16.840.1.101.3.4.2.1" => mac_matches::<sha2::Sha256>,
-        "2.16.840.1.101.3.4.2.2" => mac_matches::<sha2::Sha384>,
-        "2.16.840.1.101.3.4.2.3" => mac_matches::<sha2::Sha512>,
+    let check_mac = match mac.mac.algorithm.oid {
+        SHA_1 => mac_matches::<sha1::Sha1>,
+        SHA_224 => mac_matches::<sha2::Sha224>,
+        SHA_256 => mac_matches::<sha2::Sha256>,
+        SHA_384 => mac_matches::<sha2::Sha384>,
+        SHA_512 => mac_matches::<sha2::Sha512>,
         _ => return Err(Failure::unsupported(mac.mac.algorithm.oid)),
     };
     budget.spend(mac.iterations)?;
