@@ -8,8 +8,8 @@
 //! If a run violates an invariant, the program shrinks it: it runs it again with fewer faults and
 //! clients while the same violation remains. Then it prints the command that repeats the smallest
 //! run, and the trace. With `--keep-going`, it runs all seeds first, shrinks only the first failure,
-//! and lists all of them. The exit code is 1 for a violation or a failed coverage check, and 2 for
-//! invalid flags.
+//! and lists all of them. The exit code is 1 for a violation, a panic or a failed coverage check,
+//! and 2 for invalid flags.
 
 mod args;
 mod runner;
@@ -65,6 +65,9 @@ fn simulate(args: &Args) -> ExitCode {
     let totals = run_in_parallel(args, workload);
     let elapsed = started.elapsed();
 
+    for seed in &totals.task_panics {
+        println!("FAILED: {} seed {seed}: a background task has panicked", args.workload);
+    }
     if let Some(first) = totals.failures.values().next() {
         shrink_and_print(first, &args.config, workload);
         if args.keeps_going {
@@ -75,6 +78,9 @@ fn simulate(args: &Args) -> ExitCode {
         return ExitCode::FAILURE;
     }
     print_totals(&totals, elapsed);
+    if !totals.task_panics.is_empty() {
+        return ExitCode::FAILURE;
+    }
     let needs_full_coverage = args.has_default_config && totals.runs >= FULL_COVERAGE_SEEDS;
     check_coverage(&totals.coverage, workload, needs_full_coverage)
 }

@@ -1,7 +1,9 @@
 //! Runs a range of seeds on all processors, and shows the progress.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write};
+use std::panic;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
@@ -13,8 +15,14 @@ use crate::args::Args;
 
 const ERASE_LINE: &str = "\r\x1b[K";
 
+thread_local! {
+    /// Whether any code has panicked during this thread's current run.
+    static HAS_PANICKED: Cell<bool> = const { Cell::new(false) };
+}
+
 /// Runs the seeds until none is left. Without `--keep-going`, stops after a failure.
 pub(crate) fn run_in_parallel(args: &Args, workload: &'static dyn Workload) -> Totals {
+    record_panics();
     let next_seed = AtomicU64::new(args.seeds.start);
     let totals = Mutex::new(Totals::default());
     let lock_totals = || totals.lock().unwrap_or_else(PoisonError::into_inner);
@@ -24,7 +32,9 @@ pub(crate) fn run_in_parallel(args: &Args, workload: &'static dyn Workload) -> T
             if seed >= args.seeds.end {
                 return;
             }
+            HAS_PANICKED.set(false);
             match sim::run(seed, &args.config, workload) {
+                Ok(_) if HAS_PANICKED.get() => lock_totals().record_task_panic(seed),
                 Ok(report) => lock_totals().record_success(&report),
                 Err(failure) => lock_totals().record_failure(failure),
             }
@@ -39,6 +49,16 @@ pub(crate) fn run_in_parallel(args: &Args, workload: &'static dyn Workload) -> T
     totals.into_inner().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Sets `HAS_PANICKED` at each panic. A client survives the panic of a background task, so without
+/// this, a failed debug assertion there would not fail the run.
+fn record_panics() {
+    let print_panic = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        HAS_PANICKED.set(true);
+        print_panic(info);
+    }));
+}
+
 /// The combined results of all threads.
 #[derive(Default)]
 pub(crate) struct Totals {
@@ -48,6 +68,8 @@ pub(crate) struct Totals {
     pub(crate) simulated_time: Duration,
     /// The failures by seed, so that thread timing does not affect their order.
     pub(crate) failures: BTreeMap<u64, Failure>,
+    /// The seeds of the runs that passed all checks, although a client's background task panicked.
+    pub(crate) task_panics: BTreeSet<u64>,
 }
 
 impl Totals {
@@ -62,6 +84,11 @@ impl Totals {
     fn record_failure(&mut self, failure: Failure) {
         self.runs += 1;
         self.failures.insert(failure.seed, failure);
+    }
+
+    fn record_task_panic(&mut self, seed: u64) {
+        self.runs += 1;
+        self.task_panics.insert(seed);
     }
 }
 

@@ -43,10 +43,10 @@ pub(crate) struct OwnNode {
     /// Marks the node as in use. A restored backup can bring released nodes back. So after a
     /// reconnect, the client deletes its recipe nodes that lack this mark, the [orphans].
     ownership: Option<Box<Ownership>>,
-    /// May be empty until the create is answered.
-    path: String,
-    /// Zero until the create is answered.
-    created: Zxid,
+    /// `None` until the create is answered, if the server may append a number to the name.
+    path: Option<String>,
+    /// `None` until the create is answered. Stays so for a marker, whose `czxid` no recipe needs.
+    created: Option<Zxid>,
     /// The client's [connection count](Client::connection_count) before the node was created. A
     /// lock compares it with the current count to detect a reconnect.
     connections: u64,
@@ -59,6 +59,19 @@ impl OwnNode {
         if matches!(to_delete, NodeToDelete::ByToken { .. }) {
             orphans::record_claim_parent(client, session, &path);
         }
+        Self::new(client, session, Some(path), to_delete)
+    }
+
+    /// As [`before_create`](Self::before_create), if the server may append a number to the name.
+    pub(crate) fn with_unknown_path(client: &Client, session: SessionId, to_delete: NodeToDelete) -> Self {
+        debug_assert!(
+            matches!(to_delete, NodeToDelete::ByUniquePrefix { .. } | NodeToDelete::ByCommonPrefix { .. }),
+            "only a search can find a node whose path is unknown"
+        );
+        Self::new(client, session, None, to_delete)
+    }
+
+    fn new(client: &Client, session: SessionId, path: Option<String>, to_delete: NodeToDelete) -> Self {
         let ownership = orphans::register_owner(client, &to_delete.path(), to_delete.name_or_data());
         let connections = client.connection_count();
         // The guard owns the tracker, so that `Drop` cleans up even after a cancelled call.
@@ -71,14 +84,9 @@ impl OwnNode {
             late_create,
             ownership,
             path,
-            created: Zxid(0),
+            created: None,
             connections,
         }
-    }
-
-    /// As [`before_create`](Self::before_create), if the server may append a number to the name.
-    pub(crate) fn with_unknown_path(client: &Client, session: SessionId, to_delete: NodeToDelete) -> Self {
-        Self::before_create(client, session, String::new(), to_delete)
     }
 
     /// Creates the node with `write`. If the reply is lost, searches for the node with `find`, and
@@ -95,6 +103,8 @@ impl OwnNode {
         W: Future<Output = Result<Option<T>, Error>>,
         F: Future<Output = Result<Option<T>, Error>>,
     {
+        debug_assert!(self.created.is_none(), "a guard owns only one node");
+        debug_assert!(self.to_delete.is_some(), "a cancelled create would leave its node");
         let mut attempts = 0_usize;
         let write = || {
             attempts += 1;
@@ -169,30 +179,36 @@ impl OwnNode {
     /// Records a created node whose name is unique, so that its path identifies it.
     pub(super) fn set_unique_path(&mut self, path: String, created: Zxid) {
         self.to_delete = Some(NodeToDelete::AtPath { path: path.clone() });
-        self.path = path;
-        self.created = created;
+        self.path = Some(path);
+        self.set_created(created);
     }
 
     /// Records a created node with a common prefix. Its `czxid` identifies it, because sequence
     /// numbers restart if the parent is recreated.
     pub(super) fn set_reserved_path(&mut self, path_prefix: &str, path: String, reservation: NodeReservation) {
-        self.created = reservation.created();
+        let created = reservation.created();
+        self.set_created(created);
         // Lets the client delete the node again if a restored backup brings it back.
-        let zxids = self.created..=self.created;
+        let zxids = created..=created;
         orphans::record_created_nodes(&self.client, self.session, Place::SequentialPrefix, path_prefix, zxids);
         self.to_delete = Some(NodeToDelete::by_zxid(&self.client, path.clone(), reservation));
-        self.path = path;
+        self.path = Some(path);
     }
 
     /// Records that a claim was created. From now on its `czxid` identifies it. That is safer than
     /// the token, because no client can change it.
     pub(crate) fn identify_by_czxid(&mut self, created: Zxid) {
-        self.created = created;
+        self.set_created(created);
         // Only one task at a time can reserve a `czxid`. If another has it, such as a search for
         // orphans, keep using the token.
         if let Some(reservation) = NodeReservation::new(&self.client, self.session, created) {
-            self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path.clone(), reservation));
+            self.to_delete = Some(NodeToDelete::by_zxid(&self.client, self.path().to_owned(), reservation));
         }
+    }
+
+    fn set_created(&mut self, created: Zxid) {
+        debug_assert!(self.created.is_none(), "a guard owns only one node");
+        self.created = Some(created);
     }
 
     /// Returns the guard of a node at `path` that is about to replace this one, when a write lock
@@ -200,7 +216,7 @@ impl OwnNode {
     pub(crate) fn replacement_at(&self, path: String) -> Self {
         let mut replacement =
             Self::before_create(&self.client, self.session, path.clone(), NodeToDelete::AtPath { path });
-        replacement.created = self.created;
+        replacement.set_created(self.created());
         replacement.connections = self.connections;
         replacement
     }
@@ -296,16 +312,18 @@ impl OwnNode {
     }
 
     pub(crate) fn path(&self) -> &str {
-        &self.path
+        debug_assert!(self.path.is_some(), "the create has not been answered");
+        self.path.as_deref().unwrap_or_default()
     }
 
     pub(crate) fn name(&self) -> &str {
-        path::name(&self.path)
+        path::name(self.path())
     }
 
     /// Returns the node's `czxid`. After a downgrade, returns that of the original node.
     pub(crate) fn created(&self) -> Zxid {
-        self.created
+        debug_assert!(self.created.is_some(), "the create has not been answered");
+        self.created.unwrap_or(Zxid(0))
     }
 
     pub(crate) fn connection_count(&self) -> u64 {
