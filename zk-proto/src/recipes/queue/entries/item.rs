@@ -180,7 +180,9 @@ impl Taken {
         }
     }
 
-    /// Returns whether this client has certainly taken the item.
+    /// Returns whether this client knows that it has taken the item. With a
+    /// [recreated parent](crate::recipes::QueueLayout#parent-nodes), another consumer may have
+    /// taken the same item.
     pub fn is_certain(&self) -> bool {
         matches!(self, Self::Item(_))
     }
