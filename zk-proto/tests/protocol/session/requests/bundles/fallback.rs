@@ -62,6 +62,24 @@ fn a_refused_or_malformed_bundle_falls_back_to_single_reads() {
     }
 }
 
+/// Only the first read's xid is sent. If `b` could be answered by itself, the session would take
+/// the write for the bundle's second read, and try to resend it.
+#[test]
+fn a_reply_to_a_later_read_of_a_bundle_is_a_protocol_error() {
+    let mut pair = supporting_bundles();
+    submit_reads(&mut pair, "ab");
+    submit_write(&mut pair, 'w');
+    let bundle_xid = pair.take_requests()[0].xid;
+
+    let overtaking_error = reply(bundle_xid + 1, ANY_ZXID, ErrorCode::from(-10), &[]);
+    let malformed_reply = reply(bundle_xid, ANY_ZXID, ErrorCode::Ok, &[]);
+    pair.deliver(&[overtaking_error, malformed_reply].concat());
+
+    assert_eq!(pair.take_events()[0], "w: Lost");
+    pair.connect(&Handshake::default());
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b"]);
+}
+
 #[test]
 fn a_reply_with_too_few_results_resends_only_the_unanswered_reads() {
     let mut pair = supporting_bundles();
