@@ -216,6 +216,7 @@ fn a_line_that_sh_would_continue_is_refused_and_stops_the_script() {
         "lock /l -- env A=\"b\" \\\n  rm /a",
         // This is the place of an option's value, not of data.
         "set /a --version \\\n  rm /a",
+        "set /a -f \\\n  rm /a",
     ] {
         assert_refused("shell", script, MESSAGE);
         assert_refused("shell -k", script, MESSAGE);
