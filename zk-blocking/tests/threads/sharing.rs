@@ -215,3 +215,41 @@ mod executor {
         }
     }
 }
+
+#[test]
+fn a_thread_whose_request_is_queued_behind_another_leaves_the_loop_to_its_owner() {
+    /// Reports the name of the thread that drives the client.
+    struct ThreadReporter(mpsc::Sender<Option<String>>);
+
+    impl std::task::Wake for ThreadReporter {
+        fn wake(self: Arc<Self>) {
+            _ = self.0.send(thread::current().name().map(String::from));
+        }
+    }
+
+    let server = TestServer::start().unwrap();
+    let mut limits = zk_blocking::Limits::default();
+    limits.in_flight_requests = 1;
+    // Without a `wait`, so that the background thread owns the loop.
+    let client = crate::builder(&server.connect_string()).limits(limits).connect_lazy();
+    eventually(|| {
+        let metrics = client.metrics();
+        metrics.session.is_some() && metrics.queued + metrics.in_flight == 0
+    });
+    server.pause();
+    let (report, reported) = mpsc::channel();
+    let waker = Waker::from(Arc::new(ThreadReporter(report)));
+    let mut first = pin!(client.exists("/").send());
+    assert!(first.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    eventually(|| client.metrics().in_flight == 1);
+
+    thread::scope(|scope| {
+        scope.spawn(|| wait_or_panic(client.exists("/")).unwrap());
+        eventually(|| client.metrics().queued == 1);
+        // Time for a takeover, if there were one.
+        thread::sleep(Duration::from_millis(20));
+        server.resume();
+    });
+
+    assert_eq!(reported.recv_timeout(crate::TIMEOUT).unwrap().as_deref(), Some("zk-client"));
+}
