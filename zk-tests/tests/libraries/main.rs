@@ -10,6 +10,8 @@ mod foreign;
 #[cfg(feature = "foreign")]
 mod peers;
 mod pump;
+#[cfg(target_os = "linux")]
+mod read_pause;
 mod readmes;
 #[cfg_attr(not(unix), expect(dead_code, reason = "the tests in `secrets` need Unix"))]
 mod secret_search;
