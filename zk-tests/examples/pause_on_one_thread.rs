@@ -14,6 +14,7 @@ use std::{
     time::Duration,
 };
 
+use tokio::runtime::{Builder, Runtime};
 use zk_tokio::Limits;
 
 /// A pause needs more than 256 requests in flight.
@@ -25,17 +26,22 @@ const QUEUEING_DELAY: Duration = Duration::from_millis(10);
 const LIMIT: Duration = Duration::from_secs(60);
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let pauses = runtime.block_on(async { tokio::time::timeout(LIMIT, count_pauses()).await })??;
-    if pauses == 0 {
-        return Err("the driver has never paused on a current-thread runtime".into());
+    let new_runtime = || Builder::new_current_thread().enable_all().build();
+    // No thread drives this runtime, so a pause that used its timer or its poll would never end.
+    let idle_runtime = new_runtime()?;
+    for entered in [None, Some(&idle_runtime)] {
+        let pauses = new_runtime()?.block_on(async { tokio::time::timeout(LIMIT, count_pauses(entered)).await })??;
+        if pauses == 0 {
+            return Err("the driver has never paused on a current-thread runtime".into());
+        }
     }
     println!("the driver has paused on a current-thread runtime");
     Ok(())
 }
 
-/// Stops after a few pauses, so that the replies between them show that a pause also ends.
-async fn count_pauses() -> Result<usize, Box<dyn Error>> {
+/// Stops after a few pauses, so that the replies between them show that a pause also ends. During
+/// the replies, `entered` is the thread's current runtime.
+async fn count_pauses(entered: Option<&Runtime>) -> Result<usize, Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let mut limits = Limits::default();
     limits.min_in_flight_requests = REQUESTS;
@@ -43,10 +49,11 @@ async fn count_pauses() -> Result<usize, Box<dyn Error>> {
     let calls: Vec<_> = (0..REQUESTS).map(|_| client.exists("/a").send()).collect();
     let (mut peer, xids) = tokio::task::spawn_blocking(move || receive_requests(&listener)).await??;
     let polled_at_first = polled_descriptors()?;
+    let _guard = entered.map(Runtime::enter);
 
     let mut pauses = 0;
     for (call, xid) in calls.into_iter().zip(xids) {
-        tokio::time::sleep(QUEUEING_DELAY).await;
+        client.sleep(QUEUEING_DELAY).await?;
         // A zxid, and the error `NoNode`.
         write_frame(&mut peer, &[&xid, &1_u64.to_be_bytes(), &(-101_i32).to_be_bytes()])?;
         call.await?;
