@@ -1,4 +1,4 @@
-//! Tells the guard of a lock or leadership whether its session is certainly alive, even if the
+//! Tells the guard of a lock or leadership whether it can rely on its session, even if the
 //! driver has not run. Tells the guard's background task when, and why, to presume it lost.
 //!
 //! A client that is cut off cannot hear that its session has expired. So all guards are presumed
