@@ -135,6 +135,15 @@ fn bound_results_are_silent(client: &Client, lock: &Lock, lease: &TimeLease) {
         let _guard = lock.acquire().wait_timeout(any())?;
         Ok(())
     };
+    // The result lacks its `?`, or is dropped together with its guard.
+    let _ = async || {
+        let _guard = lock.acquire_now().await;
+        lock.acquire_now().await.is_ok()
+    };
+    let _ = || {
+        let _guard = lock.acquire_now().wait();
+        lock.acquire_now().wait().is_ok()
+    };
     // The caller has asked for the option.
     forms!(bound lock.acquire_now().or_none());
 }
