@@ -2,6 +2,7 @@
 
 #[path = "../../examples/simulate/args.rs"]
 mod args;
+mod failed_logins;
 mod flags;
 #[path = "../../examples/simulate/runner.rs"]
 mod runner;

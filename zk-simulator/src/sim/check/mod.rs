@@ -2,6 +2,7 @@
 
 pub(crate) mod exceptions;
 mod heartbeats;
+mod logins;
 pub(crate) mod progress;
 pub(crate) mod refusal_log;
 pub(crate) mod sessions;

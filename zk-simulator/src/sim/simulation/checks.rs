@@ -42,7 +42,9 @@ impl Simulation {
             if matches!(inspection.state, State::Ended(_)) {
                 continue;
             }
-            if let Some(facts) = self.expiry_facts(*process, session, &net) {
+            let Some(facts) = self.expiry_facts(*process, session, &net) else { continue };
+            let stays_away = net.checker.logins().have_kept_failing(session, facts.timeout);
+            if !net.checker.oracle.allow_if(stays_away, Exception::FailedLogins) {
                 sessions::check_expiry_was_unavoidable(*process, facts)?;
             }
         }

@@ -27,7 +27,7 @@ use zk_proto::{
     wire::{Decoder, Jute, split_frame},
 };
 
-use super::{heartbeats::Heartbeats, refusal_log::RefusalLog};
+use super::{heartbeats::Heartbeats, logins::Logins, refusal_log::RefusalLog};
 use crate::sim::{
     oracle::Oracle,
     report::{Coverage, Trace, Violation},
@@ -121,6 +121,8 @@ struct ConnectionChecker {
     timing: Timing,
     credentials: Credentials,
     zxids: Zxids,
+    /// Whether the client has written anything after its connect request.
+    has_sent_request: bool,
     /// Whether the client has written a request other than the session's own: pings, auth, SASL,
     /// `closeSession`, and those that restore watches.
     has_sent_application_request: bool,
@@ -138,6 +140,13 @@ impl Display for ConnectionChecker {
 impl ConnectionChecker {
     fn violation(&self, what: impl Display) -> Violation {
         Violation::new("wire", format!("client P{}, connection C{}: {what}", self.process, self.id))
+    }
+
+    /// Returns the session, if closing this connection at `now` shows that a login has failed. A
+    /// read-only server renews no session, so a failure there does not count.
+    fn session_of_failed_login(&self, now: Instant) -> Option<SessionId> {
+        let Stage::Open(session) = self.stage else { return None };
+        (!self.has_sent_request && !self.is_read_only && now == self.timing.last_read_at).then_some(session)
     }
 
     /// Returns how long the client may keep this connection without reading anything.
@@ -218,6 +227,7 @@ struct ClientRecords {
     throttled_set_watches: BTreeSet<u32>,
     /// The errors that servers have sent. Other checks allow a recipe to fail only with these.
     refusal_log: RefusalLog,
+    logins: Logins,
 }
 
 impl ClientRecords {
@@ -303,6 +313,9 @@ impl WireChecker {
     /// Records that a client has closed a connection, or has seen that it is lost.
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
         let Some(connection) = self.connections.remove(&id) else { return };
+        if let Some(session) = connection.session_of_failed_login(now) {
+            self.clients.logins.record_failure(session, now);
+        }
         match connection.stage {
             // An unanswered handshake suggests a stalled server, which may apply a write long after
             // the client has disconnected. Log the handshake, so that other checks tolerate such
@@ -364,6 +377,10 @@ impl WireChecker {
 
     pub(crate) fn refusal_log(&self) -> &RefusalLog {
         &self.clients.refusal_log
+    }
+
+    pub(crate) fn logins(&self) -> &Logins {
+        &self.clients.logins
     }
 
     /// Returns whether a client has written `closeSession` for this session.

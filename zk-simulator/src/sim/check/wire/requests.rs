@@ -95,6 +95,8 @@ impl ConnectionChecker {
     ) -> Result<(), Violation> {
         let RequestHeader { xid, op } = self.decode(&mut Decoder::new(frame.clone()))?;
         recorder.coverage.count("operation", names::operation(op));
+        self.has_sent_request = true;
+        clients.logins.record_request(session, recorder.now);
         // Skips the header: the xid and the operation code.
         let body = frame.slice(8..);
         let path = path_of(op, &body);

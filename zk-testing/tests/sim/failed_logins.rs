@@ -1,0 +1,85 @@
+//! A client whose SASL logins keep failing lets its session expire on purpose. The check `saved`
+//! must allow that.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+use bytes::Bytes;
+use zk_proto::{
+    CreateMode, Server,
+    client::{Builder, Client},
+    sasl::{Factory, Mechanism, SaslFailure, Step},
+};
+use zk_testing::sim::{self, Application, Config, Fault, Faults, Mixed, Process, Rng, Workload};
+
+const EXCEPTION: &str = "expiry after failed logins";
+
+/// A mechanism whose first login succeeds, and whose next 30 fail.
+#[derive(Debug, Default)]
+struct ExpiringTicket {
+    logins: AtomicU32,
+}
+
+impl Factory for ExpiringTicket {
+    fn start(&self, _server: &Server, _nonce: [u8; 16]) -> Box<dyn Mechanism> {
+        let earlier_logins = self.logins.fetch_add(1, Ordering::Relaxed);
+        Box::new(Login { fails: (1..=30).contains(&earlier_logins) })
+    }
+}
+
+struct Login {
+    fails: bool,
+}
+
+impl Mechanism for Login {
+    fn step(&mut self, _token: Option<Bytes>) -> Step {
+        if self.fails { Step::Abort(SaslFailure("no ticket".to_owned())) } else { Step::SendLast("token".into()) }
+    }
+}
+
+/// A workload in which each client has an `ExpiringTicket` and an ephemeral node.
+#[derive(Clone, Copy)]
+struct Owners;
+
+impl Workload for Owners {
+    fn name(&self) -> &'static str {
+        "owners"
+    }
+
+    fn begin(&self, _: Rng) -> Box<dyn Application> {
+        Box::new(*self)
+    }
+}
+
+impl Application for Owners {
+    fn configure(&mut self, _: &Process, builder: Builder) -> Builder {
+        builder.sasl(Arc::new(ExpiringTicket::default()))
+    }
+
+    fn start(&mut self, process: Process, client: Client) {
+        let waiting = process.clone();
+        process.spawn(async move {
+            // A cut may fail the call. The client may then own the node all the same.
+            _ = client.create("/owner-", "").mode(CreateMode::EphemeralSequential).await;
+            waiting.reached(sim::Phase::Leaving).await;
+        });
+    }
+}
+
+#[test]
+fn a_client_may_let_its_session_expire_after_its_logins_have_kept_failing() {
+    let mut config = Config::default();
+    config.faults = Faults::NONE.with(Fault::Cut);
+
+    let runs = (0..10).map(|seed| sim::run(seed, &config, &Owners).unwrap_or_else(|failure| panic!("{failure}")));
+
+    assert!(runs.map(|report| report.coverage.get("exception", EXCEPTION)).sum::<u64>() > 0);
+}
+
+/// In this run, a mechanism fails six times in a row by chance.
+#[test]
+fn the_mixed_workload_allows_that_too() {
+    let report = sim::run(60_875_965_554, &Config::default(), &Mixed).unwrap_or_else(|failure| panic!("{failure}"));
+
+    assert_eq!(report.coverage.get("exception", EXCEPTION), 1, "the seed no longer causes the case: delete this test");
+}
