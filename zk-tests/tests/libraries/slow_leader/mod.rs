@@ -14,6 +14,9 @@ const JARS: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.j
 const LAG: Duration = Duration::from_secs(4);
 const SLOW_WRITES: usize = 40;
 
+/// The leader lags only if all slow writes reach it within one flush, which a busy machine can prevent.
+const ATTEMPTS: usize = 3;
+
 fn start_ensemble() -> Ensemble {
     let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/libraries/slow_leader/SlowWatches.java");
     let classes = concat!(env!("CARGO_TARGET_TMPDIR"), "/slow-leader");
@@ -64,9 +67,15 @@ fn calls_that_promise_completed_writes_see_them_where_a_plain_sync_does_not() {
     let clients = Clients::connect(&ensemble);
     let client = &clients.on_leader;
     let create_unseen = |path| {
-        clients.create_ahead_of_leader(path);
-        client.sync(path).wait().unwrap();
-        assert_eq!(client.exists(path).wait().unwrap(), None, "the control: a plain sync must miss {path}");
+        for _ in 0..ATTEMPTS {
+            clients.create_ahead_of_leader(path);
+            client.sync(path).wait().unwrap();
+            if client.exists(path).wait().unwrap().is_none() {
+                return;
+            }
+            client.delete(path).wait().unwrap();
+        }
+        panic!("the control: a plain sync must miss {path}");
     };
 
     create_unseen("/plain");
