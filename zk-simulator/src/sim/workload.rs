@@ -199,6 +199,11 @@ impl Process {
         self.is_refusal(error) && error.code().is_some_and(|code| net.checker.refusal_log().has_refused(scope, code))
     }
 
+    /// Tells the checks that this process asks for an ephemeral node, which the wire may never show.
+    pub(crate) fn record_ephemeral_call(&self) {
+        self.net.borrow_mut().checker.logins_mut().record_ephemeral_call(self.number);
+    }
+
     /// Returns whether the server has throttled the `setWatches` request on the client's latest
     /// connection. Replies may then show a change before its event comes.
     pub(crate) fn was_set_watches_throttled(&self) -> bool {

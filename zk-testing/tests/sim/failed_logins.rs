@@ -1,8 +1,9 @@
-//! A client whose SASL logins keep failing lets its session expire on purpose. The check `saved`
+//! A client whose SASL logins keep failing may lose a session that it could reach. The check `saved`
 //! must allow that.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
@@ -76,10 +77,26 @@ fn a_client_may_let_its_session_expire_after_its_logins_have_kept_failing() {
     assert!(runs.map(|report| report.coverage.get("exception", EXCEPTION)).sum::<u64>() > 0);
 }
 
-/// In this run, a mechanism fails six times in a row by chance.
-#[test]
-fn the_mixed_workload_allows_that_too() {
-    let report = sim::run(60_875_965_554, &Config::default(), &Mixed).unwrap_or_else(|failure| panic!("{failure}"));
+/// Runs a seed in which a mechanism fails many times in a row by chance, and checks that the run needs
+/// `exception`.
+fn assert_mixed_run_needs(exception: &str, config: &Config) {
+    let report = sim::run(60_875_965_554, config, &Mixed).unwrap_or_else(|failure| panic!("{failure}"));
+    assert_eq!(report.coverage.get("exception", exception), 1, "the seed no longer causes this case");
+}
 
-    assert_eq!(report.coverage.get("exception", EXCEPTION), 1, "the seed no longer causes the case: delete this test");
+#[test]
+fn a_failed_login_does_not_oblige_a_client_to_dial_fast_again() {
+    assert_mixed_run_needs("slow dials after a failed login", &Config::default());
+}
+
+#[test]
+fn an_ephemeral_create_that_was_never_sent_lets_a_client_stay_away_too() {
+    let mut config = Config::default();
+    config.servers = 1..=1;
+    config.trouble = Duration::from_millis(24_501);
+    config.fault_limit = Some(6);
+    let faults = [Fault::Reset, Fault::BlackHole, Fault::NoAddress, Fault::Crash, Fault::Skew];
+    config.faults = faults.into_iter().fold(Faults::NONE, Faults::with);
+
+    assert_mixed_run_needs(EXCEPTION, &config);
 }

@@ -42,10 +42,8 @@ impl Simulation {
             if matches!(inspection.state, State::Ended(_)) {
                 continue;
             }
-            let Some(facts) = self.expiry_facts(*process, session, &net) else { continue };
-            let stays_away = net.checker.logins().have_kept_failing(session, facts.timeout);
-            if !net.checker.oracle.allow_if(stays_away, Exception::FailedLogins) {
-                sessions::check_expiry_was_unavoidable(*process, facts)?;
+            if let Some(facts) = self.expiry_facts(*process, session, &net) {
+                check_saved(*process, facts, &net)?;
             }
         }
         Ok(())
@@ -125,4 +123,17 @@ impl Simulation {
         }
         sessions::check_nothing_left(&self.ensemble, &self.net.borrow())
     }
+}
+
+/// Checks that an expiry was unavoidable, unless failed logins explain it.
+fn check_saved(process: u32, facts: Expired, net: &Net) -> Result<(), Violation> {
+    let Err(violation) = sessions::check_expiry_was_unavoidable(process, facts) else { return Ok(()) };
+    let (logins, oracle) = (net.checker.logins(), &net.checker.oracle);
+    let has_kept_its_pace = logins.failing_since(facts.session).is_some_and(|disconnected_at| {
+        let since_disconnect = Expired { silent_for: net.now.saturating_since(disconnected_at), ..facts };
+        sessions::check_expiry_was_unavoidable(process, since_disconnect).is_ok()
+    });
+    let is_allowed = oracle.allow_if(has_kept_its_pace, Exception::SlowAfterFailedLogin)
+        || oracle.allow_if(logins.allow_expiry(process, facts.session, facts.timeout), Exception::FailedLogins);
+    if is_allowed { Ok(()) } else { Err(violation) }
 }

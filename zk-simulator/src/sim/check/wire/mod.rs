@@ -123,6 +123,8 @@ struct ConnectionChecker {
     zxids: Zxids,
     /// Whether the client has written anything after its connect request.
     has_sent_request: bool,
+    /// Whether it has written a request that must wait for SASL and the credentials.
+    has_logged_in: bool,
     /// Whether the client has written a request other than the session's own: pings, auth, SASL,
     /// `closeSession`, and those that restore watches.
     has_sent_application_request: bool,
@@ -142,11 +144,16 @@ impl ConnectionChecker {
         Violation::new("wire", format!("client P{}, connection C{}: {what}", self.process, self.id))
     }
 
-    /// Returns the session, if closing this connection at `now` shows that a login has failed. A
-    /// read-only server renews no session, so a failure there does not count.
-    fn session_of_failed_login(&self, now: Instant) -> Option<SessionId> {
-        let Stage::Open(session) = self.stage else { return None };
-        (!self.has_sent_request && !self.is_read_only && now == self.timing.last_read_at).then_some(session)
+    /// Records what the end of this connection at `now` shows about its login. A read-only server
+    /// renews no session, so a failure there does not count.
+    fn record_login(&self, logins: &mut Logins, now: Instant) {
+        let Stage::Open(session) = self.stage else { return };
+        let Timing { negotiated_timeout, connect_requested_at, last_read_at, .. } = self.timing;
+        if self.has_logged_in {
+            logins.record_disconnect(session, now);
+        } else if !self.has_sent_request && !self.is_read_only && now == last_read_at {
+            logins.record_failure(session, negotiated_timeout, connect_requested_at, now);
+        }
     }
 
     /// Returns how long the client may keep this connection without reading anything.
@@ -287,6 +294,9 @@ impl WireChecker {
             connection.check_reply(frame, oracle, clients, &mut recorder)?;
             let Stage::Open(session) = &connection.stage else { continue };
             if !was_open {
+                if oracle.process_of(*session).is_some_and(|earlier| earlier != connection.process) {
+                    clients.logins.record_possible_ephemeral(*session);
+                }
                 oracle.set_process(*session, connection.process);
                 // This frame was the connect response. The connect request counts as a heartbeat.
                 heartbeats.connected(
@@ -313,9 +323,7 @@ impl WireChecker {
     /// Records that a client has closed a connection, or has seen that it is lost.
     pub(crate) fn close(&mut self, id: u32, now: Instant) {
         let Some(connection) = self.connections.remove(&id) else { return };
-        if let Some(session) = connection.session_of_failed_login(now) {
-            self.clients.logins.record_failure(session, now);
-        }
+        connection.record_login(&mut self.clients.logins, now);
         match connection.stage {
             // An unanswered handshake suggests a stalled server, which may apply a write long after
             // the client has disconnected. Log the handshake, so that other checks tolerate such
@@ -381,6 +389,10 @@ impl WireChecker {
 
     pub(crate) fn logins(&self) -> &Logins {
         &self.clients.logins
+    }
+
+    pub(crate) fn logins_mut(&mut self) -> &mut Logins {
+        &mut self.clients.logins
     }
 
     /// Returns whether a client has written `closeSession` for this session.

@@ -96,7 +96,10 @@ impl ConnectionChecker {
         let RequestHeader { xid, op } = self.decode(&mut Decoder::new(frame.clone()))?;
         recorder.coverage.count("operation", names::operation(op));
         self.has_sent_request = true;
-        clients.logins.record_request(session, recorder.now);
+        self.has_logged_in |= !matches!(op, OpCode::Sasl | OpCode::Auth);
+        if may_create_ephemeral(op, &frame) {
+            clients.logins.record_possible_ephemeral(session);
+        }
         // Skips the header: the xid and the operation code.
         let body = frame.slice(8..);
         let path = path_of(op, &body);
@@ -152,6 +155,17 @@ impl ConnectionChecker {
             )));
         }
         Ok(())
+    }
+}
+
+/// Returns whether a request is a create of an ephemeral node, or a multi, which may contain one.
+fn may_create_ephemeral(op: OpCode, frame: &[u8]) -> bool {
+    const EPHEMERAL: u8 = 1;
+    const EPHEMERAL_SEQUENTIAL: u8 = 3;
+    match op {
+        // These requests end with their mode.
+        OpCode::Create | OpCode::Create2 => matches!(frame.last(), Some(&(EPHEMERAL | EPHEMERAL_SEQUENTIAL))),
+        _ => op == OpCode::Multi,
     }
 }
 

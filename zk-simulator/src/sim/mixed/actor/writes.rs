@@ -27,14 +27,18 @@ impl Actor {
         let child = if path == "/" { format!("/n{number}") } else { format!("{path}/n{number}") };
         let child = child.as_str();
         let client = &self.client;
+        let ephemeral = |path| {
+            self.process.record_ephemeral_call();
+            client.create(path, payload.clone()).ephemeral()
+        };
         let (path, call) = match kind {
             0..=3 => (path, client.create(path, payload.clone())),
-            4 => (path, client.create(path, payload.clone()).ephemeral()),
-            5 => (child, client.create(child, payload.clone()).ephemeral().sequential()),
+            4 => (path, ephemeral(path)),
+            5 => (child, ephemeral(child).sequential()),
             6 => (child, client.create(child, payload.clone()).sequential()),
             7 => (path, client.create(path, payload.clone()).container()),
             8 => (child, client.create(child, payload.clone()).ttl(Duration::from_millis(700))),
-            _ => (child, client.create(child, payload.clone()).ephemeral()),
+            _ => (child, ephemeral(child)),
         };
         let call_mode = self.draw_call_mode();
         if let Some((created, stat)) = self.checked_write(format!("create {path}"), &payload, call, call_mode).await {
@@ -89,6 +93,7 @@ impl Actor {
             }
             2 => {
                 record_second_write();
+                self.process.record_ephemeral_call();
                 let create = Create2::new(&child, second_payload.clone()).mode(CreateMode::EphemeralSequential);
                 multi.set_data(path, payload.clone(), Version::Any).create_with(create)
             }
