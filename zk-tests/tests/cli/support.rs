@@ -303,6 +303,7 @@ impl Running {
         next_line(self.stderr.as_mut().unwrap())
     }
 
+    #[cfg(unix)]
     pub(crate) fn signal(&self, name: &str) {
         send_signal(self.child.id(), name);
     }
@@ -339,6 +340,7 @@ pub(crate) struct Exited {
     pub(crate) stderr: String,
 }
 
+#[cfg(unix)]
 pub(crate) fn send_signal(process: impl fmt::Display, name: &str) {
     assert!(Command::new("sh").args(["-c", &format!("kill -{name} {process}")]).status().unwrap().success());
 }
