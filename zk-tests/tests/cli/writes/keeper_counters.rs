@@ -104,6 +104,11 @@ fn a_following_mirror_measures_unchanged_counters_only_once() {
     zk.ok("wait /new --data changed --timeout 30s");
 
     assert!(server.requests()[&OpCode::Multi] - before < PARENTS);
+    #[cfg(unix)]
+    {
+        live_mirror.signal("INT");
+        live_mirror.wait_for_exit();
+    }
 }
 
 #[test]
