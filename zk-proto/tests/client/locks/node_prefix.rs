@@ -187,6 +187,27 @@ fn the_check_of_a_lost_guard_fails_although_the_next_holder_has_its_name() {
     });
 }
 
+/// Both nodes have the same path and the same session. Only their creation zxids differ.
+#[test]
+fn a_retried_release_spares_the_clients_next_node_of_that_name() {
+    run(async |env| {
+        let first = prefixed_lock(&env.client).acquire().await.unwrap();
+        let path = first.path().to_owned();
+        env.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
+        drop(first);
+        env.wait_for_retries().await;
+        env.clear_fault_filter();
+        delete_recursive(&env.other_client, "/l").await.unwrap();
+        let next = prefixed_lock(&env.client).acquire().await.unwrap();
+        assert_eq!(next.path(), path);
+
+        env.wait_for_retries().await;
+
+        assert_eq!(env.ephemerals(), [path]);
+        assert_eq!(next.status(), LockStatus::Held);
+    });
+}
+
 #[test]
 fn a_waiter_does_not_mistake_the_holders_node_for_its_own_of_that_name() {
     run(async |env| {
