@@ -24,6 +24,11 @@ impl Client {
         *counter(&mut self.session_ref.shared.lock().recipes.counts) += 1;
     }
 
+    #[cfg(feature = "tracing")]
+    pub(crate) fn standby(&self) -> &crate::client::state::standby::Standby {
+        &self.session_ref.shared.standby
+    }
+
     /// Lets `change` update [`Metrics::idle_leaders`].
     pub(crate) fn with_idle_leaders(&self, change: impl FnOnce(&mut usize)) {
         change(&mut self.session_ref.shared.lock().recipes.counts.idle_leaders);

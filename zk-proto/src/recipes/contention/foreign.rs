@@ -86,7 +86,7 @@ impl<'q, 'a> ChildScan<'q, 'a> {
     fn warn_of(&self, child: &str, recognized_by: &'static str) {
         let ContenderQueue { client, path, .. } = self.queue;
         if client.note_skip(Skip::ForeignContender, path) {
-            Report::ForeignContender { child, recognized_by }.emit(client, path);
+            Report::ForeignContender { child: child.into(), recognized_by }.emit(client, path);
         }
     }
 }

@@ -1,0 +1,82 @@
+//! The standby's log, its metrics, and tests that pause the clock.
+
+use std::{
+    io::{self, Write},
+    sync::{Arc, Mutex},
+    thread,
+    time::{Duration, Instant},
+};
+
+use tokio::{net::TcpStream, time::timeout};
+use zk_testing::TestServer;
+use zk_tokio::{Builder, Connector};
+
+const LIMIT: Duration = Duration::from_secs(60);
+
+fn builder(server: &TestServer) -> Builder {
+    zk_tokio::builder(&server.connect_string()).unwrap().session_timeout(Duration::from_secs(4))
+}
+
+fn block_until(condition: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < LIMIT, "timed out");
+        thread::sleep(Duration::from_millis(5));
+    }
+}
+
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<String>>);
+
+impl Write for Log {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.lock().unwrap().push_str(&String::from_utf8_lossy(bytes));
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(feature = "tracing")]
+#[tokio::test]
+async fn the_events_of_a_takeover_are_logged_on_the_runtime() {
+    // With a single subscriber, `tracing` turns off an event that another test's thread reaches first.
+    let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
+    let log = Log::default();
+    let writer = log.clone();
+    let _default =
+        tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(move || writer.clone()).finish());
+    let server = TestServer::start().unwrap();
+    let client = builder(&server).connect().await.unwrap();
+
+    block_until(|| client.metrics().on_standby);
+    server.cut_connections();
+    block_until(|| client.metrics().resumed == 1);
+    assert!(!log.0.lock().unwrap().contains("connection lost"));
+    while client.metrics().on_standby {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    client.exists("/").await.unwrap();
+
+    assert!(log.0.lock().unwrap().contains("zk: connection lost"));
+    assert!(client.metrics().standby_takeovers > 0);
+}
+
+#[tokio::test]
+async fn a_connector_has_a_standby_and_follows_a_clock_that_is_paused_later() {
+    let server = TestServer::start().unwrap();
+    let connector = Connector::new(|host, port| TcpStream::connect((host, port)));
+    let client = builder(&server).with_runtime(connector).connect().await.unwrap();
+    block_until(|| client.metrics().on_standby);
+    let heartbeats = client.metrics().heartbeats.count();
+    block_until(|| client.metrics().heartbeats.count() > heartbeats);
+    while client.metrics().on_standby {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+
+    tokio::time::pause();
+
+    timeout(Duration::from_millis(200), client.sleep(Duration::from_millis(100))).await.unwrap().unwrap();
+}
