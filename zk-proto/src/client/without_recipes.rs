@@ -24,6 +24,12 @@ impl ClientState {
         clock
     }
 
+    pub(super) fn has_steps(&self) -> bool {
+        false
+    }
+
+    pub(super) fn forget_own_steps(&mut self, _: &mut DeferredWakes) {}
+
     pub(super) fn update_session_has_guards(&mut self) {}
 
     pub(super) fn guard_deadline(&self) -> Option<Instant> {

@@ -4,6 +4,7 @@
 //! | module | need |
 //! |---|---|
 //! | [`validity`] | whether a guard is valid, and the priority of its reads |
+//! | [`steps`] | whether the work of a guard is running, so that closing must wait |
 //! | [`receipts`] | transactions that prove that they were applied |
 //! | [`late_writes`] | whether a lost write can still be applied |
 //! | [`node_ledger`] | which ephemeral nodes are in use, and which are orphans |
@@ -25,6 +26,7 @@ mod recheck_timers;
 mod recipe_state;
 mod refusals;
 mod shared_values;
+mod steps;
 mod validity;
 mod warnings;
 mod window_share;

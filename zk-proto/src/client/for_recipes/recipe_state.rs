@@ -1,7 +1,7 @@
 //! The part of the client's state that only recipes use, and how it follows the session.
 
 use core::task::Waker;
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, thread::ThreadId};
 
 use super::{
     NodeLedger, counts::RecipeCounts, refusals::Refusals, shared_values::SharedValues, validity::Lapses,
@@ -31,6 +31,8 @@ pub(in crate::client) struct RecipeState {
     pub(super) job_counter: Option<Arc<()>>,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,
+    /// The thread of each [step](super::steps) in progress.
+    pub(super) steps: Vec<ThreadId>,
     pub(super) refusals: Refusals,
     pub(super) write_limits: WriteLimits,
     pub(super) warnings: Warnings,

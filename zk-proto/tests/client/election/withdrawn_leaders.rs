@@ -199,18 +199,19 @@ async fn a_job_that_withdraws_its_own_candidate_delays_no_successor() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn relinquish_does_not_wait_for_the_job() {
+async fn relinquish_waits_for_the_step() {
     let election = Election::start().await;
     let job = election.start_job(async |_: &Step| ());
 
     election.leader.relinquish(&election.term);
 
-    assert!(election.has_successor_within(SECOND).await);
+    assert!(!election.has_successor_within(SESSION_TIMEOUT / 2).await);
     job.finish();
+    assert!(election.has_successor_within(SECOND).await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn close_does_not_wait_for_the_job_even_after_a_withdrawal() {
+async fn close_waits_for_the_step_even_after_a_withdrawal() {
     for is_withdrawn in [false, true] {
         let election = Election::start().await;
         let job = election.start_job(async |_: &Step| ());
@@ -219,9 +220,11 @@ async fn close_does_not_wait_for_the_job_even_after_a_withdrawal() {
             sleep(SECOND).await;
         }
 
-        timeout(SECOND, election.client.close()).await.unwrap();
+        let closed = election.client.close();
 
-        assert!(election.has_successor_within(SECOND).await);
+        assert!(!election.has_successor_within(SECOND).await);
         job.finish();
+        timeout(SECOND, closed).await.unwrap();
+        assert!(election.has_successor_within(SECOND).await);
     }
 }
