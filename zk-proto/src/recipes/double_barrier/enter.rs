@@ -18,6 +18,7 @@ use crate::{
         session::{ErrorClass, wait_for_session, wait_if_retryable_in_session},
     },
     request::{Children, Create2},
+    session::Sent,
 };
 
 /// How many times a call starts again because another client has deleted the member's node.
@@ -41,13 +42,16 @@ impl DoubleBarrier {
                         return Ok(Some(DoubleBarrierGuard::new(self.clone(), own, round)));
                     }
                     Ok(Attempt::TimedOut) => return Ok(None),
+                    // The member has withdrawn, and the reply was lost.
+                    Ok(Attempt::OwnNodeGone) if deadline.has_passed => return Ok(None),
                     Ok(Attempt::OwnNodeGone) if restarts_left > 0 => restarts_left -= 1,
                     Ok(Attempt::OwnNodeGone) => return Err(Error::Server(ErrorCode::NoNode)),
                     Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {}
                     Err(error) => return Err(error),
                 }
             }
-            Ok(None)
+            // The member's node is gone, so no server has said whether the barrier opened in time.
+            Err(Error::TimedOut { sent: Sent::Perhaps })
         })
     }
 

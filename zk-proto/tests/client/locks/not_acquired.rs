@@ -142,7 +142,7 @@ fn the_error_says_why_the_call_gave_up() {
         );
         assert_eq!(
             recipes.lock.acquire_within(LIMIT).await.unwrap_err().to_string(),
-            "not acquired: gave up after waiting 2s for other clients, or for a server"
+            "not acquired: gave up after waiting 2s for other clients"
         );
     });
 }
