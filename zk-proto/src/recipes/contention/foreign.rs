@@ -1,4 +1,8 @@
-//! Warns of ignored children that are named like the contenders of another layout or recipe.
+//! Finds children that are named like the contenders of another layout or recipe.
+//!
+//! A contender never holds behind such a node, and fails if the node stays for a session timeout.
+//! It must not fail at once: rivals that retry would keep failing on each other's leaving nodes.
+//! A later node only causes a warning, because it either waits, or ignores any holder anyway.
 //!
 //! A number at the end of a name is not enough: `/locks/order-0000000042` may be the path of
 //! another lock. So only the names that known libraries use count.
@@ -6,7 +10,15 @@
 use core::cell::Cell;
 
 use super::{Contender, ContenderQueue, Number};
-use crate::{client::for_recipes::Skip, recipes::support::report::Report, request::Children};
+use crate::{
+    client::{Error, for_recipes::Skip},
+    code::ErrorCode,
+    recipes::support::{
+        cleanup::child, futures::BoxFuture, own_node::OwnNode, report::Report, session::session_timeout_once_connected,
+    },
+    record::Stat,
+    request::Children,
+};
 
 /// Parses a child list, and notes on the way what the ignored names look like.
 ///
@@ -63,6 +75,11 @@ impl<'q, 'a> ChildScan<'q, 'a> {
         }
     }
 
+    /// Returns whether an ignored name suggests a foreign contender.
+    pub(super) fn has_suspect(&self) -> bool {
+        self.foreign.get().is_some() || (self.has_leases.get() && !self.has_other_name.get())
+    }
+
     pub(crate) fn warn_of_foreign_contender(&self) {
         if let Some((name, recipe)) = self.foreign.get() {
             self.warn_of(name, recipe);
@@ -88,6 +105,86 @@ impl<'q, 'a> ChildScan<'q, 'a> {
         if client.note_skip(Skip::ForeignContender, path) {
             Report::ForeignContender { child: child.into(), recognized_by }.emit(client, path);
         }
+    }
+}
+
+impl ContenderQueue {
+    /// Returns a foreign contender that came before `own`, and still exists. Without `own`, any
+    /// counts. The result is relative to the queue's path.
+    pub(super) fn foreign_ahead<'a>(
+        &'a self,
+        own: Option<&'a OwnNode>,
+        names: &'a Children,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async move {
+            let own_number = own.and_then(|own| (self.naming.parse)(own.name())).map(|own| own.number);
+            for name in names.iter().filter(|name| (self.naming.parse)(name).is_none()) {
+                if name == "leases" {
+                    if let Some(lease) = self.any_lease().await? {
+                        return Ok(Some(lease));
+                    }
+                    continue;
+                }
+                let Some(prefix) = prefix_of(name).filter(|prefix| recognized_by(prefix).is_some()) else { continue };
+                let Some(number) = Number::parse(&name[prefix.len()..]) else { continue };
+                let offset = own_number.map_or(-1, |own| number.offset_from(own));
+                if offset > 0 {
+                    continue;
+                }
+                // Of two nodes with equal numbers, the older is ahead.
+                let is_ahead = |stat: &Stat| offset < 0 || own.is_some_and(|own| stat.czxid < own.created());
+                if self.is_contender(name, is_ahead).await? {
+                    return Ok(Some(name.to_string()));
+                }
+            }
+            Ok(None)
+        })
+    }
+
+    /// Returns a semaphore's lease below `leases`. That node alone proves nothing: it outlasts its
+    /// semaphore, and may also be the path of another lock.
+    async fn any_lease(&self) -> Result<Option<String>, Error> {
+        let is_lease = |name: &&str| prefix_of(name).is_some_and(|prefix| prefix.ends_with("-lease-"));
+        let names = match self.client.get_children(&child(&self.path, "leases")).retry_throttled().await {
+            Ok((names, _)) => names,
+            Err(Error::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        for lease in names.iter().filter(is_lease).map(|name| format!("leases/{name}")) {
+            if self.is_contender(&lease, |_| true).await? {
+                return Ok(Some(lease));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns whether the node exists, is ephemeral as all contenders are, and `is_ahead`.
+    async fn is_contender(&self, name: &str, is_ahead: impl Fn(&Stat) -> bool) -> Result<bool, Error> {
+        match self.client.exists(&child(&self.path, name)).retry_throttled().await {
+            Ok(stat) => Ok(stat.is_some_and(|stat| stat.ephemeral_owner.0 != 0 && is_ahead(&stat))),
+            Err(Error::Server(ErrorCode::NoAuth)) => Ok(true),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Waits for a change of a foreign contender. Returns false if a session timeout passes first.
+    pub(super) fn wait_for_foreign<'a>(
+        &'a self,
+        own: &'a OwnNode,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let limit = session_timeout_once_connected(&self.client).await.unwrap_or_default();
+            match self.client.timeout(limit, self.wait_for_change(own.session(), name)).await {
+                Ok(changed) => changed.map(|_| true),
+                Err(Error::TimedOut { .. }) => Ok(false),
+                Err(error) => Err(error),
+            }
+        })
+    }
+
+    pub(super) fn foreign_error(&self, name: &str) -> Error {
+        Error::ForeignContender { node: child(&self.path, name).into() }
     }
 }
 
