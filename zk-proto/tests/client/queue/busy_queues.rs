@@ -200,16 +200,16 @@ async fn more_consumers_take_more_if_they_choose_at_random() {
     let ordered = measure(plain_in_order, Load { sessions: 20, tasks_per_session: 1, items: 100 }).await;
     let at_random = measure(plain_among_8, Load { sessions: 20, tasks_per_session: 1, items: 350 }).await;
 
-    // A take is a read and a delete. Without `among`, all 20 sessions compete for the same item, so
-    // each item costs up to 20 * 2 requests.
-    assert!(one.items_per_round_trip >= 0.5 && one.requests_per_item <= 2.0, "{one:?}");
+    // A take is two reads and a delete. Without `among`, all 20 sessions compete for the same item,
+    // so each item costs up to 20 * 3 requests.
+    assert!(one.items_per_round_trip >= 0.5 && one.requests_per_item <= 3.0, "{one:?}");
     assert!(
         ordered.items_per_round_trip >= one.items_per_round_trip
-            && ordered.requests_per_item <= 40.0
+            && ordered.requests_per_item <= 60.0
             && ordered.is_ordered,
         "{ordered:?}"
     );
-    assert!(at_random.items_per_round_trip >= 3.0 && at_random.requests_per_item <= 7.0, "{at_random:?}");
+    assert!(at_random.items_per_round_trip >= 3.0 && at_random.requests_per_item <= 10.5, "{at_random:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -219,7 +219,7 @@ async fn more_tasks_of_one_client_get_more_done() {
 
     // One task takes 0.5 items per round trip. So 20 plain consumers reach 10 only if they never
     // compete for an item.
-    assert!(consumers.items_per_round_trip >= 10.0 && consumers.requests_per_item <= 2.0, "{consumers:?}");
+    assert!(consumers.items_per_round_trip >= 10.0 && consumers.requests_per_item <= 3.0, "{consumers:?}");
     assert!(workers.items_per_round_trip >= 2.0 && workers.is_ordered, "{workers:?}");
 }
 

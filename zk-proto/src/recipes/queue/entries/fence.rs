@@ -19,6 +19,7 @@ use crate::{
 };
 
 /// The data and version of the queue's node, from before an entry was read.
+#[derive(Clone)]
 pub(crate) struct Fence {
     data: Bytes,
     version: i32,
