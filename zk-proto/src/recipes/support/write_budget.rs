@@ -77,7 +77,7 @@ impl WriteBudget {
             padding_count
         });
         for _ in 0..padding_count {
-            self.client.multi().check(CONFIG_NODE, None).enqueue().detach();
+            drop(self.client.multi().check(CONFIG_NODE, None).enqueue().outliving_drop(true));
         }
     }
 }

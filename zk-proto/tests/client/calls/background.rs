@@ -166,7 +166,7 @@ struct CallsOnDrop(Background);
 
 impl Drop for CallsOnDrop {
     fn drop(&mut self) {
-        self.0.delete("/farewell").send().detach();
+        drop(self.0.delete("/farewell").send());
     }
 }
 

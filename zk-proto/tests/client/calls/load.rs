@@ -79,7 +79,7 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
         assert_eq!(read("/").await.unwrap_err(), Error::LostRepeatedly { connections: 6 });
         assert_eq!(read("/huge").await.unwrap_err(), Error::LostRepeatedly { connections: 1 });
         // No caller waits for a detached read, so it is not worth resending.
-        read("/").send().detach();
+        drop(read("/").send().outliving_drop(true));
 
         // Requests are handled in order, so this waits until the detached read has been lost.
         env.client.exists("/").await.unwrap();

@@ -9,7 +9,7 @@ fn close_counts_the_writes_that_a_lost_connection_fails() {
         // `position` also counts the requests of the setup, so skip those, and then 50 creates.
         let lost_at = env.requests().len() + 50;
         env.set_fault_filter(move |position, _| (position == lost_at).then_some(Fault::Disconnect(Lost::Request)));
-        (0..2_000).for_each(|number| env.client.create(&format!("/t/{number}"), b"").send().detach());
+        (0..2_000).for_each(|number| drop(env.client.create(&format!("/t/{number}"), b"").send()));
 
         env.client.close().await;
 

@@ -18,7 +18,7 @@ fn requests_are_sent_in_call_order_unless_they_are_dropped() {
 
     let first = client.get_data("/1").send();
     let _second = ManualTask::pending(client.get_data("/2"));
-    client.set_data("/3", b"x").send().detach();
+    drop(client.set_data("/3", b"x").send());
     // These two are withdrawn before the driver runs, and `/4` is never submitted.
     drop((client.get_data("/dropped").send(), ManualTask::pending(client.get_data("/polled"))));
     let not_polled = client.get_data("/4");

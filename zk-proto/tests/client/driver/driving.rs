@@ -79,7 +79,7 @@ fn a_server_that_never_stops_sending_still_gets_requests() {
 #[test]
 fn a_large_payload_is_written_at_once_and_its_reply_takes_few_reads() {
     let mut driven = connected();
-    driven.client.set_data("/", bytes::Bytes::from(vec![1; 1_000_000])).send().detach();
+    drop(driven.client.set_data("/", bytes::Bytes::from(vec![1; 1_000_000])).send());
     driven.poll();
     assert!(driven.net.socket(0).borrow().connection.to_server.len() > 1_000_000);
     driven.run_until_idle();

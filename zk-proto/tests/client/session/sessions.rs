@@ -204,7 +204,7 @@ fn a_change_to_one_client_does_not_affect_others_of_the_same_builder() {
     let (mut untouched_server, untouched) = ScriptedServer::with_builder(builder);
     changed_server.connect(SESSION);
 
-    changed.add_auth(AuthInfo::digest("user", "pass-word")).detach();
+    drop(changed.add_auth(AuthInfo::digest("user", "pass-word")));
     changed_server.run_until_idle();
     changed_server.answer(&EmptyRecord);
     // The builder's only server is `h1`. The new list lacks it, so `changed` has to move.
@@ -368,7 +368,7 @@ fn close_reconnects_only_for_ephemeral_nodes_and_queued_writes() {
                 // Close early in the outage below.
                 env.sleep_ms(100).await;
                 if has_write {
-                    env.client.create("/last", b"").send().detach();
+                    drop(env.client.create("/last", b"").send());
                 }
                 timed(&env, env.client.close()).await
             };
