@@ -63,6 +63,18 @@ pub trait ValueCodec: Send + Sync + 'static {
     fn try_write(&self, value: &Self::Value) -> Result<Bytes, CodecError> {
         Ok(self.write(value))
     }
+
+    /// Like `try_write`, for a value that was computed from the data `old`. `update` and
+    /// `compare_and_set` call it, so that a codec can keep what its type does not know. A codec
+    /// that wraps another should pass this call on.
+    ///
+    /// # Errors
+    ///
+    /// When the value cannot be encoded.
+    fn try_rewrite(&self, old: &Bytes, value: &Self::Value) -> Result<Bytes, CodecError> {
+        _ = old;
+        self.try_write(value)
+    }
 }
 
 /// The reason why data does not contain a valid value, or why a value cannot be encoded.

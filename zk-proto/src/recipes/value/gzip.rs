@@ -50,6 +50,21 @@ impl<C> Gzip<C> {
         self
     }
 
+    fn unpack(&self, data: &Bytes) -> Result<Bytes, CodecError> {
+        if !is_gzip(data) {
+            return Err(CodecError::new("the data is not gzip"));
+        }
+        let mut unpacked = Vec::new();
+        // Like Java, accept several concatenated gzip members. Read one byte more than the limit,
+        // so that `check_size` notices an excess.
+        let mut decoder = MultiGzDecoder::new(&data[..]).take((self.max_unpacked_bytes as u64).saturating_add(1));
+        decoder
+            .read_to_end(&mut unpacked)
+            .map_err(|error| CodecError::new(format!("the gzip data is damaged: {error}")))?;
+        self.check_size(&unpacked)?;
+        Ok(unpacked.into())
+    }
+
     fn check_size(&self, unpacked: &[u8]) -> Result<(), CodecError> {
         let limit = self.max_unpacked_bytes;
         if unpacked.len() > limit {
@@ -65,18 +80,7 @@ impl<C: ValueCodec> ValueCodec for Gzip<C> {
     type Value = C::Value;
 
     fn read(&self, data: &Bytes) -> Result<C::Value, CodecError> {
-        if !is_gzip(data) {
-            return Err(CodecError::new("the data is not gzip"));
-        }
-        let mut unpacked = Vec::new();
-        // Like Java, accept several concatenated gzip members. Read one byte more than the limit,
-        // so that `check_size` notices an excess.
-        let mut decoder = MultiGzDecoder::new(&data[..]).take((self.max_unpacked_bytes as u64).saturating_add(1));
-        decoder
-            .read_to_end(&mut unpacked)
-            .map_err(|error| CodecError::new(format!("the gzip data is damaged: {error}")))?;
-        self.check_size(&unpacked)?;
-        self.inner.read(&unpacked.into())
+        self.inner.read(&self.unpack(data)?)
     }
 
     fn write(&self, value: &C::Value) -> Bytes {
@@ -85,6 +89,13 @@ impl<C: ValueCodec> ValueCodec for Gzip<C> {
 
     fn try_write(&self, value: &C::Value) -> Result<Bytes, CodecError> {
         let unpacked = self.inner.try_write(value)?;
+        self.check_size(&unpacked)?;
+        Ok(pack(&unpacked))
+    }
+
+    fn try_rewrite(&self, old: &Bytes, value: &C::Value) -> Result<Bytes, CodecError> {
+        let Ok(old) = self.unpack(old) else { return self.try_write(value) };
+        let unpacked = self.inner.try_rewrite(&old, value)?;
         self.check_size(&unpacked)?;
         Ok(pack(&unpacked))
     }

@@ -46,7 +46,7 @@ async fn any_number_of_bad_releases_can_be_rolled_back() {
 
 #[cfg(feature = "json")]
 #[tokio::test(start_paused = true)]
-async fn an_update_keeps_unknown_json_fields_only_if_the_type_collects_them() {
+async fn an_update_keeps_unknown_json_fields_whether_or_not_the_type_collects_them() {
     use serde::{Deserialize, Serialize};
     use zk_proto::recipes::{Json, SharedValue};
 
@@ -73,7 +73,7 @@ async fn an_update_keeps_unknown_json_fields_only_if_the_type_collects_them() {
 
     let plain = SharedValue::new(&client, "/limits", Json::<Plain>::new()).unwrap();
     _ = plain.update(|old| old.map(|old| Plain { rate: old.rate + 1 })).await.unwrap();
-    assert_eq!(stored().await, r#"{"rate":3}"#);
+    assert_eq!(stored().await, r#"{"rate":3,"blocked":["shop"]}"#);
 }
 
 #[tokio::test(start_paused = true)]
