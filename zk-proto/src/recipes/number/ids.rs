@@ -5,12 +5,13 @@ use std::{num::NonZeroU32, ops::Range};
 use super::{AtomicNumber, NumberError};
 use crate::recipes::update::Outcome;
 
-/// Allocates unique numbers without a write for each. Beside Curator's `CachedAtomicLong`, it
-/// repeats ids unless you set [`stores_last_used`](Self::stores_last_used). `CachedAtomicInteger`
-/// also needs [`NumberLayout::CuratorInt`](super::NumberLayout::CuratorInt).
+/// Allocates unique numbers without a write for each. Works beside Curator's `CachedAtomicLong`,
+/// and with [`NumberLayout::CuratorInt`](super::NumberLayout::CuratorInt) beside
+/// `CachedAtomicInteger`.
 ///
-/// It takes blocks of numbers from an [`AtomicNumber`] and returns them from memory. By default,
-/// the node holds the next free number.
+/// It takes blocks of numbers from an [`AtomicNumber`] and returns them from memory. For a block of
+/// 100, it raises the number from 0 to 101, and returns 1 to 100. It leaves out both ends, because
+/// other programs may use the number before or after their own addition as an id.
 ///
 /// ```
 /// use std::num::NonZeroU32;
@@ -44,31 +45,16 @@ pub struct IdAllocator {
     left: Range<i64>,
     /// Whether the stored number was below the end of the last block when it was last seen.
     went_back: bool,
-    /// Whether each id is one above its number in `left`.
-    stores_last_used: bool,
 }
 
 impl IdAllocator {
     /// Creates an allocator that takes `block` numbers at a time. Sends nothing yet.
     pub fn new(number: AtomicNumber, block: NonZeroU32) -> Self {
         // The empty range ends at `i64::MIN`, so the first block may begin anywhere.
-        Self { number, block, left: i64::MIN..i64::MIN, went_back: false, stores_last_used: false }
+        Self { number, block, left: i64::MIN..i64::MIN, went_back: false }
     }
 
-    /// Treats the number in the node as the last id that was used, not as the next free one. Set
-    /// this if other programs take the number after an addition as their id: Curator's
-    /// `postValue()`, kazoo's `post_value`, or the `after` of [`AtomicNumber::add`].
-    ///
-    /// **All users of the node must agree.** Otherwise, an allocator without this option repeats
-    /// the last id of the block before its own. That includes a rolling deploy that adds the
-    /// option.
-    pub fn stores_last_used(mut self) -> Self {
-        self.stores_last_used = true;
-        self
-    }
-
-    /// Returns the next number. The first is the one in the node, or 0 if there is no node yet.
-    /// With [`stores_last_used`](Self::stores_last_used), it is one higher.
+    /// Returns the next number. The first is one above that in the node, or 1 if there is no node.
     ///
     /// Dropping the future loses at most one block. Each addition with an unknown outcome also
     /// loses at most one block, and the call then retries. The retry policy's deadline limits each
@@ -82,18 +68,18 @@ impl IdAllocator {
     pub async fn take(&mut self) -> Result<i64, NumberError> {
         loop {
             if let Some(id) = self.left.next() {
-                // `id` is below `left.end`, so this cannot overflow.
-                return Ok(id + i64::from(self.stores_last_used));
+                return Ok(id);
             }
             // After `WentBack`, only read the number until it has recovered. If each failing call
             // added a block, those additions would eventually hide the decrease.
             if self.went_back {
                 self.detect_decrease(self.number.get().await?)?;
             }
-            match self.number.add(i64::from(self.block.get())).await? {
+            match self.number.add(i64::from(self.block.get()) + 1).await? {
                 Outcome::Applied(counted) => {
                     self.detect_decrease(counted.before)?;
-                    self.left = counted.before..counted.after;
+                    // `before` is below `after`, so this cannot overflow.
+                    self.left = counted.before + 1..counted.after;
                 }
                 Outcome::NotApplied(_) => return Err(NumberError::GaveUp),
                 // If the block was taken, its numbers stay unused.

@@ -8,20 +8,19 @@ fn number_and_allocator(env: &TestEnv) -> (AtomicNumber, IdAllocator) {
 }
 
 #[test]
-fn by_default_the_node_has_the_next_free_id() {
+fn a_block_leaves_out_both_ends() {
     run(async |env| {
         let (number, mut ids) = number_and_allocator(&env);
 
-        assert_eq!([ids.take().await.unwrap(), ids.take().await.unwrap()], [0, 1]);
-        assert_eq!(number.get().await.unwrap(), 2);
+        assert_eq!([ids.take().await.unwrap(), ids.take().await.unwrap()], [1, 2]);
+        assert_eq!(number.get().await.unwrap(), 3);
     });
 }
 
 #[test]
-fn stores_last_used_repeats_no_result_of_an_addition() {
+fn ids_repeat_no_result_of_an_addition() {
     run(async |env| {
-        let (number, ids) = number_and_allocator(&env);
-        let mut ids = ids.stores_last_used();
+        let (number, mut ids) = number_and_allocator(&env);
         let mut taken = Vec::new();
 
         for _ in 0..4 {
@@ -29,18 +28,17 @@ fn stores_last_used_repeats_no_result_of_an_addition() {
             taken.push(number.add(1).await.unwrap().into_result().unwrap().after);
         }
 
-        assert_eq!(taken, [1, 3, 2, 4, 5, 7, 6, 8]);
+        assert_eq!(taken, [1, 4, 2, 5, 6, 9, 7, 10]);
     });
 }
 
 #[test]
-fn stores_last_used_ends_with_the_highest_number() {
+fn ids_end_below_the_highest_number() {
     run(async |env| {
-        let (number, ids) = number_and_allocator(&env);
-        let mut ids = ids.stores_last_used();
-        number.set(i64::MAX - 2).await.unwrap().into_result().unwrap();
+        let (number, mut ids) = number_and_allocator(&env);
+        number.set(i64::MAX - 3).await.unwrap().into_result().unwrap();
 
-        assert_eq!([ids.take().await.unwrap(), ids.take().await.unwrap()], [i64::MAX - 1, i64::MAX]);
+        assert_eq!([ids.take().await.unwrap(), ids.take().await.unwrap()], [i64::MAX - 2, i64::MAX - 1]);
         assert!(ids.take().await.is_err());
     });
 }

@@ -65,7 +65,7 @@ fn a_shared_count_loses_no_update() {
 fn no_id_is_allocated_twice() {
     let ours = |client: &Client| {
         let number = AtomicNumber::new(client, "/n").unwrap().layout(NumberLayout::CuratorLong);
-        let mut ids = IdAllocator::new(number, 3.try_into().unwrap()).stores_last_used();
+        let mut ids = IdAllocator::new(number, 3.try_into().unwrap());
         in_each_round(|| block_on(ids.take()).unwrap())
     };
     let theirs = |peer: &Peer| in_each_round(|| peer.request("long next /n 3").parse().unwrap());
