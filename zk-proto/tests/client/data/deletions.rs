@@ -46,15 +46,15 @@ fn a_new_tree_stays_once_a_delete_has_found_the_old_one_gone() {
 }
 
 #[test]
-fn the_root_of_a_chroot_is_emptied_but_stays() {
+fn the_root_of_a_chroot_is_refused() {
     run(async |env| {
         ensure_path(&env.other_client, "/apps/shop/orders", None).await.unwrap();
         let client = env.client.chroot("/apps/shop").unwrap();
 
-        // As on a server, "/" cannot be deleted. The call fails after deleting all nodes below it.
+        // As on a server, "/" cannot be deleted.
         assert_eq!(delete_recursive(&client, "/").await, Err(Error::Server(ErrorCode::BadArguments)));
 
         let remaining_paths = Vec::from_iter(env.acls_by_path().into_keys());
-        assert_eq!(remaining_paths, ["/apps", "/apps/shop"]);
+        assert_eq!(remaining_paths, ["/apps", "/apps/shop", "/apps/shop/orders"]);
     });
 }
