@@ -123,7 +123,7 @@ fn an_exact_update_blocks_its_lost_transaction_only_after_a_stall() {
 
 /// Retrying a versioned `setData` is safe: the new version makes the late write fail. But a late
 /// create could succeed once the node is deleted again, and a late delete once it is recreated. So
-/// `update` retries neither, and reports an unknown outcome.
+/// `update` retries neither, and reports an unknown outcome, unless the delete has a witness.
 #[test]
 fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |env| {
@@ -136,7 +136,27 @@ fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
         // A create, a `setData` and a delete. Each is applied exactly once.
         assert_eq!(stalled_update(Change::set("new")).await, (Outcome::Unknown, Some(0)));
         assert_eq!(stalled_update(Change::set("changed")).await, (Outcome::Applied(()), Some(1)));
-        assert_eq!(stalled_update(Change::Delete).await, (Outcome::Unknown, None));
+        // Before a delete, the first transaction only creates the witness, and is retried.
+        assert_eq!(stalled_update(Change::Delete).await, (Outcome::Applied(()), None));
+
+        env.other_client.create("/x", b"").await.unwrap();
+        let stall_delete = async {
+            let mut fault = Some(Fault::Disconnect(Lost::RequestHeldByStall));
+            env.set_fault_filter(move |_, request| fault.take_if(|_| request.entries == [OpCode::Delete; 2]));
+            update(&env.client, "/x", |_| Change::Delete).await
+        };
+        assert_eq!(with_late_write(&env, OpCode::Multi, stall_delete).await, Ok(Outcome::Applied(None)));
+        assert_eq!(env.data("/x"), None);
+
+        // This node can get no witness, so its delete is not retried.
+        env.other_client.create("/x", b"").acl(&Acl::read_only()).await.unwrap();
+        let stall_delete = async {
+            let mut fault = Some(Fault::Disconnect(Lost::RequestHeldByStall));
+            env.set_fault_filter(move |_, request| fault.take_if(|_| request.entries == [OpCode::Delete]));
+            update(&env.client, "/x", |_| Change::Delete).await
+        };
+        assert_eq!(with_late_write(&env, OpCode::Multi, stall_delete).await, Ok(Outcome::Unknown));
+        assert_eq!(env.data("/x"), None);
     });
 }
 
