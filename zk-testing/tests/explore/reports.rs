@@ -12,7 +12,7 @@ use std::{
 
 use tokio::time::{sleep, timeout};
 use zk_testing::tokio::{Cluster, Explorer, Outcome, explore};
-use zk_tokio::{AuthInfo, recipes::Lock};
+use zk_tokio::{Acl, AuthInfo, recipes::Lock};
 
 use crate::support::{
     cluster::{TestResult, child_count, set_up_nodes, sleep_secs},
@@ -296,7 +296,7 @@ fn a_long_report_is_cut_around_the_fault_and_has_no_secrets() {
         for _ in 0..100 {
             client.get_data("/password").await?;
         }
-        let _guard = Lock::new(&client, "/lock")?.acquire().await?;
+        let _guard = Lock::new(&client, "/lock")?.acl(&Acl::open()).acquire().await?;
         cluster.connect().await?.set_data("/password", b"hunter2").await?;
         Ok(())
     });

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
-    CreateMode, Server,
+    Acl, CreateMode, Server,
     client::{Builder, Client},
     sasl::{Factory, Mechanism, SaslFailure, Step},
 };
@@ -54,7 +54,7 @@ impl Workload for Owners {
 
 impl Application for Owners {
     fn configure(&mut self, _: &Process, builder: Builder) -> Builder {
-        builder.sasl(Arc::new(ExpiringTicket::default()))
+        builder.sasl(Arc::new(ExpiringTicket::default())).default_acl(&Acl::open())
     }
 
     fn start(&mut self, process: Process, client: Client) {

@@ -17,7 +17,7 @@ use crate::{
         node_to_delete::NodeToDelete,
         orphans::new_node_guid,
         own_node::OwnNode,
-        session::{ErrorClass, retry_in_session, wait_for_session, wait_if_retryable_in_session},
+        session::{ErrorClass, is_acl_needed, retry_in_session, wait_for_session, wait_if_retryable_in_session},
     },
     record::{Acl, Stat},
     request::{Children, Create2, Op},
@@ -60,7 +60,12 @@ impl Witness {
         acl: Option<&'a [Acl]>,
     ) -> BoxFuture<'a, Result<Witnessed, Error>> {
         Box::pin(async move {
-            match Self::try_create(client, path, read, is_delete, acl).await {
+            let mut witnessed = Self::try_create(client, path, read, is_delete, acl).await;
+            // A delete must not need an ACL, and a witness has no data to protect.
+            if witnessed.as_ref().is_err_and(is_acl_needed) {
+                witnessed = Self::try_create(client, path, read, is_delete, Some(&Acl::read_only())).await;
+            }
+            match witnessed {
                 Err(error) if ErrorClass::of(&error) != ErrorClass::Definite => Err(error),
                 Err(error) => match error.code() {
                     Some(ErrorCode::NoNode | ErrorCode::BadVersion) => Ok(Witnessed::Changed),

@@ -13,12 +13,13 @@ use zk_proto::{
 
 use crate::support::{
     cluster::{MINUTE, SECOND},
-    edge_cases::cluster_and_two_clients,
+    edge_cases::{cluster_and_two_clients, connect_with_open_nodes},
 };
 
 #[tokio::test(start_paused = true)]
 async fn an_unreadable_value_reports_no_auth() {
-    let (cluster, client, operator) = cluster_and_two_clients().await;
+    let (cluster, client, _) = cluster_and_two_clients().await;
+    let operator = connect_with_open_nodes(&cluster).await;
     operator.add_auth(AuthInfo::digest("operator", "password")).await.unwrap();
     operator.create("/config", b"").await.unwrap();
     operator.create("/config/current", b"").acl(&Acl::creator_all()).await.unwrap();

@@ -30,7 +30,7 @@ fn a_leader_stops_leading_when_its_reads_stay_throttled() {
 
 #[test]
 fn a_waiting_candidate_reports_the_failed_login_that_has_ended_its_client() {
-    run(async |env| {
+    run_with(with_open_nodes, async |env| {
         let leader = LeaderLatch::new(&env.other_client, "/a").unwrap().campaign();
         leader.gained().await.unwrap();
         let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();

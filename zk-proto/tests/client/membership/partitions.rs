@@ -17,7 +17,7 @@ use zk_testing::tokio::Cluster;
 
 use crate::support::{
     cluster::{MINUTE, SECOND},
-    edge_cases::{begin_outage, cluster_and_two_clients},
+    edge_cases::{begin_outage, cluster_and_two_clients, connect_with_open_nodes},
     fleet::connect,
 };
 
@@ -145,11 +145,11 @@ async fn a_partition_that_lost_its_lock_before_it_was_taken_is_locked_again() {
 async fn a_refused_join_is_shown_until_the_member_has_joined() {
     for is_settled in [true, false] {
         let cluster = Cluster::new();
-        let owner = connect(&cluster).await;
+        let owner = connect_with_open_nodes(&cluster).await;
         let credentials = || AuthInfo::digest("app", "made-up");
         owner.add_auth(credentials()).await.unwrap();
         ensure_path(&owner, "/consumers/members", Some(&Acl::creator_all_others_read())).await.unwrap();
-        let client = connect(&cluster).await;
+        let client = connect_with_open_nodes(&cluster).await;
 
         let share = join(&client, "/consumers", 0..2, "m0");
 

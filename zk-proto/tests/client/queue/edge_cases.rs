@@ -18,7 +18,7 @@ use zk_testing::tokio::Cluster;
 
 use crate::support::{
     cluster::{MINUTE, SECOND},
-    edge_cases::{begin_outage, cluster_and_two_clients},
+    edge_cases::{begin_outage, cluster_and_two_clients, connect_with_open_nodes},
 };
 
 /// Both workers' claims have the same path, and the first worker's session is still alive. The
@@ -83,7 +83,8 @@ async fn receipts_that_a_producer_may_not_delete_do_not_pile_up() {
 /// Moving an item creates a new node. A worker that has no ACL configured copies the old node's.
 #[tokio::test(start_paused = true)]
 async fn a_worker_without_an_acl_keeps_moved_items_protected() {
-    let (_cluster, client, stranger) = cluster_and_two_clients().await;
+    let (cluster, _, stranger) = cluster_and_two_clients().await;
+    let client = connect_with_open_nodes(&cluster).await;
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
     let producer = WorkQueue::new(&client, "/queue").unwrap().acl(&Acl::creator_all());
     _ = producer.put(b"private").await.unwrap();
@@ -149,7 +150,8 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
 /// configured, so it must copy the item's ACL, or the item would become public.
 #[tokio::test(start_paused = true)]
 async fn an_item_that_is_put_back_stays_protected() {
-    let (cluster, client, stranger) = cluster_and_two_clients().await;
+    let (cluster, _, stranger) = cluster_and_two_clients().await;
+    let client = connect_with_open_nodes(&cluster).await;
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
     // The parent gets an open ACL, so only the item's own ACL can keep the stranger out.
     client.create("/queue", b"").await.unwrap();

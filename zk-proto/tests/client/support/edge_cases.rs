@@ -15,6 +15,12 @@ pub(crate) async fn cluster_and_two_clients() -> (Cluster, Client, Client) {
     (cluster, client, operator)
 }
 
+/// Returns a client that creates open nodes even after it has added credentials.
+pub(crate) async fn connect_with_open_nodes(cluster: &Cluster) -> Client {
+    let builder = super::test_env::with_open_nodes(zk_proto::client::Builder::new("cluster").unwrap());
+    cluster.connect_with(builder).await.unwrap()
+}
+
 pub(crate) fn begin_outage(cluster: &Cluster) {
     cluster.refuse_connections(true);
     cluster.cut_connections();

@@ -29,5 +29,5 @@ pub(crate) use super::{
         EmptyRecord, ManualRuntime, ManualTask, SECOND, SESSION, ScriptedServer, TIMEOUT, config, data_reply,
         expect_ready,
     },
-    test_env::{Fault, Lost, TestEnv, run, run_unconnected, run_with, run_with_short_session, timed},
+    test_env::{Fault, Lost, TestEnv, run, run_unconnected, run_with, run_with_short_session, timed, with_open_nodes},
 };

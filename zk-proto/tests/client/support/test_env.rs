@@ -75,13 +75,18 @@ pub(crate) fn run_unconnected<F: Future>(
     let shared = Rc::new(Shared::new(version));
     let _report = ReportOnPanic(shared.clone());
     let client = shared.add_process(configure);
-    let other_client = shared.add_process(|builder| builder);
+    let other_client = shared.add_process(with_open_nodes);
     let env = TestEnv { client, other_client, shared: shared.clone() };
     let script = pin!(shared.executor.run(async {
         env.other_client.connected().await.unwrap();
         script(env.clone()).await
     }));
     shared.run_to_completion(script)
+}
+
+/// Lets a client create open nodes even after it has added credentials.
+pub(crate) fn with_open_nodes(builder: Builder) -> Builder {
+    builder.default_acl(&Acl::open())
 }
 
 pub(crate) async fn timed(env: &TestEnv, future: impl IntoFuture) -> Duration {

@@ -92,7 +92,7 @@ impl Hold {
         let client = &env.client;
         self.assert_finishes(env, "a write", client.set_data("/", b"")).await.unwrap();
         self.assert_finishes(env, "a sent read", client.exists("/").send()).await.unwrap();
-        let lock = Lock::new(client, "/unrelated").unwrap();
+        let lock = Lock::new(client, "/unrelated").unwrap().acl(&Acl::open());
         let guard = self.assert_finishes(env, "an acquire", lock.acquire()).await.unwrap();
         self.assert_finishes(env, "a release", guard.release()).await.unwrap();
         self.assert_finishes(env, "the close", client.close()).await;

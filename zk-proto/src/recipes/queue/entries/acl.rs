@@ -42,7 +42,7 @@ pub(crate) async fn acl_to_copy(
 }
 
 fn has_default_acl(client: &Client, path: &str) -> bool {
-    client.default_acl().is_some_and(|default| default.for_node(&client.root().to_server(path)).is_some())
+    client.default_acl().is_some_and(|default| default.takes_precedence(&client.root().to_server(path)))
 }
 
 /// Warns if the node `dead` gives all clients a permission that the queue's node does not. Call it
