@@ -8,7 +8,7 @@ use super::{
     kinds::{CountedWrite, Recipe, Watching},
     options::{Configurable, SHARED_PARENTS, recipe_acl},
 };
-use crate::prelude::*;
+use crate::{prelude::*, support::created_nodes::without_write};
 
 /// The digits that the server appends to the name of a sequential node.
 const SEQUENCE_DIGITS: usize = 10;
@@ -73,7 +73,7 @@ pub(super) fn check(name: &str, recipe: &Recipe) {
     for defaults in [Defaults::General, Defaults::RuleForEachPath] {
         let _label = PrintOnPanic(format!("{defaults:?}"));
         let use_recipe = async |env: &TestEnv| use_and_recover(env, recipe).await;
-        assert_created_acls(defaults, use_recipe, |path| {
+        assert_created_acls(name, defaults, use_recipe, |path| {
             // The rule gets the path of a protected create without its unique prefix.
             let is_protected = name == "protected_create" && path.starts_with("/a/_c_");
             defaults.acl_of(if is_protected { "/a/n-" } else { path })
@@ -137,7 +137,7 @@ async fn expire_and_delete(env: &TestEnv) {
 
 /// Checks a recipe with no option, with each option, and with all options. Does so with and without
 /// its `acl` setter.
-pub(super) fn check_with_options(recipe: &Configurable) {
+pub(super) fn check_with_options(name: &str, recipe: &Configurable) {
     let options: Vec<_> = recipe.setters.iter().copied().filter(|setter| *setter != "acl").collect();
     let single_options = options.iter().map(|option| vec![*option]);
     for options in single_options.chain([Vec::new(), options.clone()]) {
@@ -152,7 +152,7 @@ pub(super) fn check_with_options(recipe: &Configurable) {
                 let _running = (recipe.run)(env.client.clone(), setters.clone()).await.unwrap();
                 expire_and_delete(env).await;
             };
-            assert_created_acls(defaults, use_recipe, |path| {
+            assert_created_acls(name, defaults, use_recipe, |path| {
                 let has_rule = matches!(defaults, Defaults::RulesForParents) && SHARED_PARENTS.contains(&path);
                 let has_recipe_acl = setters.contains(&"acl") && !has_rule && !is_exempt_from_queue_acl(path);
                 if has_recipe_acl { recipe_acl() } else { defaults.acl_of(path) }
@@ -166,15 +166,24 @@ fn is_exempt_from_queue_acl(path: &str) -> bool {
     path.contains("-turn") || path::parent(path).is_some_and(|parent| parent.ends_with("-receipts"))
 }
 
-fn assert_created_acls(defaults: Defaults, script: impl AsyncFn(&TestEnv), expected: impl Fn(&str) -> Vec<Acl>) {
+fn assert_created_acls(
+    name: &str,
+    defaults: Defaults,
+    script: impl AsyncFn(&TestEnv),
+    expected: impl Fn(&str) -> Vec<Acl>,
+) {
     let record = async |env: TestEnv| {
         env.server().record_created_nodes();
         script(&env).await;
-        env.server().created_nodes()
+        let server = env.server();
+        Vec::from_iter(server.created_nodes().into_iter().map(|node| (server.is_container(node.stat.czxid), node)))
     };
     let nodes = run_with(|builder| defaults.configure(builder), record);
     assert!(!nodes.is_empty(), "the recipe has created no node");
-    for node in nodes {
-        assert_eq!(node.acl, expected(&node.path), "{}", node.path);
+    for (is_container, node) in nodes {
+        // Only a double barrier writes to its container.
+        let refuses_data = is_container && !name.ends_with("double_barrier");
+        let acl = expected(&node.path);
+        assert_eq!(node.acl, if refuses_data { without_write(acl) } else { acl }, "{}", node.path);
     }
 }

@@ -10,6 +10,11 @@ pub(crate) fn marked_acl(mark: u8) -> Vec<Acl> {
     vec![Acl::ip(Perms::ALL, "127.0.0.1"), Acl::ip(Perms::READ, &format!("10.0.0.{mark}"))]
 }
 
+/// Returns `acl` as a recipe's container gets it.
+pub(crate) fn without_write(acl: Vec<Acl>) -> Vec<Acl> {
+    acl.into_iter().map(|entry| Acl { perms: Perms(entry.perms.0 & !Perms::WRITE.0), ..entry }).collect()
+}
+
 pub(crate) fn with_default_acl(builder: Builder) -> Builder {
     builder.default_acl(&marked_acl(0))
 }

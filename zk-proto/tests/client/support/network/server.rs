@@ -8,7 +8,7 @@
 
 use std::{
     cmp::Ordering,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ops::{Deref, DerefMut},
 };
 
@@ -103,6 +103,8 @@ pub(crate) struct JournaledServer {
     stall: Option<Stall>,
     /// Each node as it was created, by its `czxid` and path. `None` until a test asks for them.
     created_nodes: Option<BTreeMap<(Zxid, String), NodeInfo>>,
+    /// The `czxid` of each node that a `createContainer` has made.
+    containers: BTreeSet<Zxid>,
 }
 
 /// The frames that a stalled server has received, and handles only in `end_stall`. By then, the
@@ -130,7 +132,14 @@ pub(crate) struct Backup(usize);
 
 impl JournaledServer {
     pub(crate) fn new(options: Options) -> Self {
-        Self { server: Server::new(options, SEED), journal: Vec::new(), restores: 0, stall: None, created_nodes: None }
+        Self {
+            server: Server::new(options, SEED),
+            journal: Vec::new(),
+            restores: 0,
+            stall: None,
+            created_nodes: None,
+            containers: BTreeSet::new(),
+        }
     }
 
     /// Begins to record the nodes that clients create, so that a test sees short-lived ones too.
@@ -141,6 +150,11 @@ impl JournaledServer {
     /// Returns the recorded nodes in the order of their creation, each in its first state.
     pub(crate) fn created_nodes(&self) -> Vec<NodeInfo> {
         self.created_nodes.as_ref().expect("the server records no nodes").values().cloned().collect()
+    }
+
+    /// Returns whether the node with this `czxid` was created as a container.
+    pub(crate) fn is_container(&self, czxid: Zxid) -> bool {
+        self.containers.contains(&czxid)
     }
 
     /// Calls `input` on the server, and records the call so that `restore` can replay it.
@@ -270,7 +284,12 @@ impl JournaledServer {
 
     fn handle_frame(&mut self, connection: ConnectionId, frame: BytesMut, now: Instant) {
         let zxid_before = self.zxid();
+        // The opcode follows the frame's length and the xid.
+        let creates_container = frame.get(8..12) == Some(&i32::from(OpCode::CreateContainer).to_be_bytes());
         self.call_journaled(move |server| server.handle_input(connection, &mut frame.clone(), now));
+        if creates_container && self.zxid() != zxid_before {
+            self.containers.insert(self.zxid());
+        }
         let Some(created_nodes) = &mut self.created_nodes else { return };
         for node in self.server.dump("/").into_iter().filter(|node| node.stat.czxid > zxid_before) {
             created_nodes.insert((node.stat.czxid, node.path.clone()), node);
