@@ -55,7 +55,7 @@ mod unknown_variables;
 mod value;
 
 #[doc(hidden)]
-pub use acl::{is_secret_of_kafka, lacks_hash};
+pub use acl::is_secret_of_kafka;
 pub use credentials::{Password, Sasl, parse_auth};
 pub use error::SettingsError;
 pub use file::MAX_FILE_BYTES;

@@ -1,7 +1,7 @@
 //! Every node that a recipe creates has the documented ACL: also a short-lived node, and one that
 //! the recipe creates again after an expiry or a deletion.
 
-use zk_proto::path;
+use zk_proto::{acl::digest_id, path};
 
 use super::{
     PrintOnPanic,
@@ -48,7 +48,7 @@ impl Defaults {
 
 /// Returns an ACL that gives the test clients all permissions, and shows `name` in a failed test.
 fn named_acl(name: &str) -> Vec<Acl> {
-    vec![Acl::ip(Perms::ALL, "127.0.0.1"), Acl::digest(Perms::READ, &format!("{name}:AA=="))]
+    vec![Acl::ip(Perms::ALL, "127.0.0.1"), Acl::digest(Perms::READ, &digest_id(name, "password"))]
 }
 
 fn rule_for_each_path(path: &str) -> Vec<Acl> {

@@ -66,7 +66,7 @@ fn ensuring_an_existing_path_without_permission_to_create_it_does_not_warn() {
 fn creating_the_parents_of_another_users_node_does_not_warn() {
     record_recipes(async |env, recorder| {
         env.client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
-        let acl = [Acl::new(Perms::ALL, "digest", "other:hash")];
+        let acl = [Acl::digest(Perms::ALL, &zk_proto::acl::digest_id("other", "word"))];
 
         env.client.create("/a/b", b"").acl(&acl).parents().await.unwrap();
 

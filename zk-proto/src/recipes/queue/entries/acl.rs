@@ -30,7 +30,7 @@ pub(crate) async fn acl_to_copy(
     if has_default_acl(client, new) {
         return Ok(None);
     }
-    let acl = match retry_in_session(client, || client.get_acl(old).in_session(session)).await {
+    let mut acl = match retry_in_session(client, || client.get_acl(old).in_session(session)).await {
         Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         read => read?.0,
     };
@@ -38,6 +38,9 @@ pub(crate) async fn acl_to_copy(
     if acl.is_empty() || is_open {
         return Ok(None);
     }
+    // A stored entry that matches no client must not keep the item from being put back or moved.
+    // Callers handle the masked ones.
+    acl.retain(|entry| has_masked_digest(entry) || !client.refuses_entry(entry));
     Ok(Some(acl.into()))
 }
 
