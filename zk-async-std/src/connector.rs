@@ -11,7 +11,7 @@ use async_std::io::{Read, Write};
 use bytes::BytesMut;
 use zk_proto::client::{ConnectorIo, Driver, OffersThread, OwnThread, Runtime, StreamIo, drive};
 
-use crate::{AsyncStd, AsyncStdIo, io::read_into};
+use crate::{AsyncStd, AsyncStdIo, io::read_into, standby};
 
 /// A [`Runtime`](crate::embedding::Runtime) that opens connections with your function, for example
 /// through a proxy or a tunnel. Pass it to
@@ -36,6 +36,9 @@ use crate::{AsyncStd, AsyncStdIo, io::read_into};
 /// ```
 ///
 /// Set `TCP_NODELAY` on TCP sockets. Otherwise the system delays small requests.
+///
+/// While async-std's workers are blocked, the [standby](AsyncStd) polls the function and its
+/// streams. It cannot run a task that the function has spawned.
 ///
 /// With [`dedicated_thread`](crate::embedding::Builder::dedicated_thread), the function and its
 /// streams run in the client's thread.
@@ -66,7 +69,8 @@ where
 
     fn start(&self, mut driver: Driver) {
         let io = AsyncStdIo::for_driver(&mut driver);
-        async_std::task::spawn(drive(driver, ConnectorIo::new(io, self.0.clone())));
+        let io = ConnectorIo::new(io, self.0.clone());
+        standby::start(driver, |driver| drive(driver, io));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

@@ -157,8 +157,10 @@
 //! # Under another executor
 //!
 //! async-std drives its sockets and timers on a separate thread, which wakes the waiting tasks. So
-//! the future that [`drive`] returns can run on any executor. For example, a smol program can use
-//! this crate by spawning the driver on its own executor:
+//! a client works under any executor. [`connect`] runs the driver on async-std's workers, where the
+//! tasks of another executor cannot block it. A smol program that wants no such workers can spawn
+//! the future of [`drive`] itself. That driver has no [standby](AsyncStd), so no task may block its
+//! executor:
 //!
 //! ```
 //! use zk_async_std::{AsyncStd, Client, Driver, Error, Runtime, drive};
@@ -187,6 +189,7 @@ mod connector;
 #[cfg(unix)]
 mod in_place;
 mod io;
+mod standby;
 
 use std::future::Future;
 
@@ -274,6 +277,9 @@ pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
 
 /// Drives a client on async-std's sockets and timers. Use this to choose where the driver runs,
 /// such as in your own task or on another executor. Returns how the session ended.
+///
+/// Such a driver has no [standby](AsyncStd): if its task does not run for a session timeout, the
+/// session expires.
 pub fn drive(mut driver: Driver) -> impl Future<Output = End> + Send {
     let io = AsyncStdIo::for_driver(&mut driver);
     zk_proto::client::drive(driver, io)
@@ -281,6 +287,10 @@ pub fn drive(mut driver: Driver) -> impl Future<Output = End> + Send {
 
 /// Starts the driver on async-std's runtime, which starts with the first task and can be used from
 /// any thread.
+///
+/// If the program's tasks block all workers, a *standby* thread runs the driver until a worker is
+/// free, so the session and its locks survive. The chapter `operating` of `zk-tokio`'s guide has
+/// the details.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AsyncStd;
 
@@ -295,7 +305,7 @@ impl Runtime for AsyncStd {
 
     fn start(&self, mut driver: Driver) {
         let io = AsyncStdIo::for_driver(&mut driver);
-        async_std::task::spawn(zk_proto::client::drive_with_read_pause(driver, io, io::next_tick));
+        standby::start(driver, move |driver| zk_proto::client::drive_with_read_pause(driver, io, io::next_tick));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

@@ -19,9 +19,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     #[cfg(windows)]
     let mut stop = signal::windows::ctrl_c()?;
     let settings = Settings::from_env()?.or(Settings::from_file("service.toml")?);
-    // The client gets its own thread, so that a slow DNS lookup cannot delay this runtime's
-    // shutdown.
-    let client = zk_tokio::builder_from_settings(&settings)?.dedicated_thread().connect_lazy();
+    let client = zk_tokio::builder_from_settings(&settings)?.connect_lazy();
     let outcome = tokio::select! {
         failed = campaign(&client) => failed.map_err(Into::into),
         failed = export_metrics(&client) => failed.map_err(Into::into),

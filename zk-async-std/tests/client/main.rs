@@ -11,12 +11,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use async_std::task::{block_on, spawn};
-use zk_async_std::{End, Error, OnExpiry};
+use async_std::{
+    net::TcpStream,
+    task::{block_on, sleep, spawn},
+};
+use zk_async_std::{
+    Connector, End, Error, OnExpiry,
+    recipes::{Lock, LockStatus},
+};
 use zk_testing::TestServer;
 
 #[test]
-fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked() {
+fn a_client_keeps_its_session_and_lock_while_all_workers_are_blocked() {
     const SESSION_TIMEOUT: Duration = Duration::from_secs(4);
     const IS_CHILD: &str = "ZK_TEST_OWN_WORKERS";
     // async-std's workers are global, and blocking them would stall the clients of other tests. So
@@ -31,9 +37,19 @@ fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked(
     let server = TestServer::builder().tick_time(Duration::from_millis(100)).start().unwrap();
     let builder = || zk_async_std::builder(&server.connect_string()).unwrap().session_timeout(SESSION_TIMEOUT);
     block_on(async {
+        let connector = Connector::new(|host: String, port| async move { TcpStream::connect((&*host, port)).await });
+        let default = builder().connect().await.unwrap();
+        let through_connector = builder().with_runtime(connector).connect().await.unwrap();
         let dedicated = builder().dedicated_thread().connect().await.unwrap();
-        let on_runtime = builder().on_expiry(OnExpiry::End).connect().await.unwrap();
-        let session = dedicated.session();
+        let mut holders = Vec::new();
+        for (number, client) in [&default, &through_connector, &dedicated].into_iter().enumerate() {
+            let guard = Lock::new(client, &format!("/lock-{number}")).unwrap().acquire().await.unwrap();
+            holders.push((client, client.session(), guard));
+        }
+        // A driver that the program runs itself has no standby.
+        let (without_standby, driver) = builder().on_expiry(OnExpiry::End).build([1; 32]);
+        spawn(zk_async_std::drive(driver));
+        without_standby.connected().await.unwrap();
 
         // Blocks every worker thread of async-std for twice the session timeout. There are far more
         // tasks than workers, so that none stays free. All tasks end at the same instant.
@@ -41,13 +57,26 @@ fn a_client_with_its_own_thread_keeps_its_session_while_all_workers_are_blocked(
         let block = move || thread::sleep(end.saturating_duration_since(Instant::now()));
         let workers = thread::available_parallelism().map_or(1, usize::from);
         let tasks: Vec<_> = (0..10 * workers).map(|_| spawn(async move { block() })).collect();
+        while !(default.metrics().on_standby && through_connector.metrics().on_standby) {
+            assert!(Instant::now() < end, "the standby has not taken over");
+            thread::sleep(Duration::from_millis(10));
+        }
+        // The standby also serves calls.
+        default.sync("/").await.unwrap();
+        assert!(default.metrics().on_standby);
         for task in tasks {
             task.await;
         }
 
-        dedicated.sync("/").await.unwrap();
-        assert_eq!(dedicated.session(), session);
-        let error = on_runtime.sync("/").await.unwrap_err();
+        for (client, session, guard) in holders {
+            while client.metrics().on_standby {
+                sleep(Duration::from_millis(10)).await;
+            }
+            client.sync("/").await.unwrap();
+            assert_eq!((client.session(), client.last_loss()), (session, None));
+            assert_eq!(guard.status(), LockStatus::Held);
+        }
+        let error = without_standby.sync("/").await.unwrap_err();
         assert!(matches!(error, Error::Ended { end: End::Expired, .. }), "{error}");
     });
 }

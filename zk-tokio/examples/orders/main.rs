@@ -18,7 +18,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
     #[cfg(windows)]
     let mut terminate = signal::windows::ctrl_shutdown()?;
-    let client = zk_tokio::builder(&servers)?.dedicated_thread().connect_lazy();
+    let client = zk_tokio::builder(&servers)?.connect_lazy();
     let outcome = tokio::select! {
         failed = service::run(&client, port) => failed,
         failed = ended(&client) => failed,

@@ -1,7 +1,7 @@
 //! The part of the client's state that only recipes use, and how it follows the session.
 
 use core::task::Waker;
-use std::{collections::BTreeSet, sync::Arc, thread::ThreadId};
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     NodeLedger, counts::RecipeCounts, refusals::Refusals, shared_values::SharedValues, validity::Lapses,
@@ -12,6 +12,7 @@ use crate::{
     client::state::{ClientState, deferred_wakes::DeferredWakes, shutdown::Phase, slots::Slots},
     metrics::Metrics,
     session::State,
+    system::ThreadId,
 };
 
 #[derive(Debug, Default)]

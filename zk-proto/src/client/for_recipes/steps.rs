@@ -4,11 +4,13 @@
 //! an `.await` is in no step, and takes no further one once the client closes.
 
 use core::{future::poll_fn, pin::pin};
-use std::thread::{self, ThreadId};
 
-use crate::client::{
-    Client,
-    state::{ClientState, deferred_wakes::DeferredWakes, shared::Shared},
+use crate::{
+    client::{
+        Client,
+        state::{ClientState, deferred_wakes::DeferredWakes, shared::Shared},
+    },
+    system::{ThreadId, thread_id},
 };
 
 impl Client {
@@ -38,7 +40,7 @@ struct Step<'a> {
 
 impl<'a> Step<'a> {
     fn begin(shared: &'a Shared) -> Self {
-        let thread = thread::current().id();
+        let thread = thread_id();
         shared.lock().recipes.steps.push(thread);
         Self { shared, thread }
     }
@@ -69,7 +71,7 @@ impl ClientState {
     /// wait for each other.
     pub(in crate::client) fn forget_own_steps(&mut self, wakes: &mut DeferredWakes) {
         if self.has_steps() {
-            let own = thread::current().id();
+            let own = thread_id();
             self.recipes.steps.retain(|thread| *thread != own);
             self.continue_closing(wakes);
         }

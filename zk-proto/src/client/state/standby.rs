@@ -5,7 +5,7 @@
 //! for the driver. It would also miss a subscriber that is the default of that thread alone.
 
 use core::{mem, time::Duration};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::shared::Shared;
 use crate::{metrics::Metrics, system::log_or_skip};
@@ -44,6 +44,19 @@ impl Standby {
         self.lock().is_active
     }
 
+    /// Begins or ends a takeover. Call it between two polls of the driver.
+    pub(crate) fn set_active(&self, is_active: bool) {
+        let mut state = self.lock();
+        state.takeovers += u64::from(is_active && !state.is_active);
+        state.is_active = is_active;
+    }
+
+    /// Logs the events of past takeovers. Call it on the program's runtime.
+    pub(crate) fn log_held_events(&self) {
+        let events = mem::take(&mut self.lock().held_events);
+        events.into_iter().for_each(log_or_skip);
+    }
+
     pub(crate) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
         let state = self.lock();
         Metrics { on_standby: state.is_active, standby_takeovers: state.takeovers, ..metrics }
@@ -54,35 +67,13 @@ impl Standby {
     }
 }
 
-/// The client, as a standby sees it. For adapters. Not part of the API.
-#[derive(Clone, Debug)]
-pub struct StandbyHandle(pub(crate) Arc<Shared>);
-
-impl StandbyHandle {
-    /// Returns the negotiated session timeout, or else the requested one. Takes the client's lock.
-    pub fn session_timeout(&self) -> Duration {
-        self.0.lock().session.timeout()
-    }
-
-    /// Begins or ends a takeover. Call it between two polls of the driver.
-    pub fn set_active(&self, is_active: bool) {
-        let mut state = self.0.standby.lock();
-        state.takeovers += u64::from(is_active && !state.is_active);
-        state.is_active = is_active;
-    }
-
-    /// Logs the events of past takeovers. Call it on the program's runtime.
-    pub fn log_held_events(&self) {
-        let events = mem::take(&mut self.0.standby.lock().held_events);
-        events.into_iter().for_each(log_or_skip);
-    }
-
+impl Shared {
     /// Warns of a long takeover at once. This can block, so call it in a thread that nothing awaits.
     #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "only the event has the time"))]
-    pub fn warn(&self, lasted: Duration) {
+    pub(crate) fn warn_of_takeover(&self, lasted: Duration) {
         #[cfg(feature = "tracing")]
         log_or_skip(|| {
-            let session = self.0.lock().session.id().unwrap_or_default();
+            let session = self.lock().session.id().unwrap_or_default();
             tracing::warn!(
                 target: "zk", %session, standby_s = lasted.as_secs(),
                 "the runtime is blocked, and a standby thread keeps the session and its locks; if the program hangs, restart it"

@@ -1,0 +1,79 @@
+//! The thread that runs a driver while async-std's workers are blocked. `zk-proto` decides when.
+//!
+//! Sockets and timers need not follow the driver, because async-std serves them in a thread that
+//! runs none of the program's tasks.
+
+use std::{
+    io, process,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use async_executor::Executor;
+use async_std::{channel, task};
+use zk_proto::client::{
+    Driver,
+    standby::{self, PerProcess, Place, Warnings},
+};
+
+use crate::End;
+
+/// Starts the future that `drive` returns on async-std's workers, with a standby.
+pub(crate) fn start<F>(driver: Driver, drive: impl FnOnce(Driver) -> F + 'static)
+where
+    F: Future<Output = End> + Send + 'static,
+{
+    static THREAD: PerProcess<Thread> = PerProcess::new();
+    let thread = match THREAD.get_or_start(process::id(), Thread::start) {
+        Ok(thread) => thread,
+        Err(error) => return driver.failure_reporter()(error),
+    };
+    let host = Host { place: Place::default(), thread: thread.clone() };
+    let (at_home, on_standby) = standby::tasks(driver, host, drive);
+    task::spawn(at_home);
+    thread.executor.spawn(on_standby).detach();
+}
+
+struct Host {
+    place: Place,
+    thread: Arc<Thread>,
+}
+
+impl standby::Host for Host {
+    fn place(&self) -> &Place {
+        &self.place
+    }
+
+    fn warnings(&self) -> &Warnings {
+        &self.thread.warnings
+    }
+
+    fn uptime(&self) -> Duration {
+        self.thread.started.elapsed()
+    }
+
+    async fn sleep_until(&self, uptime: Duration) {
+        task::sleep(uptime.saturating_sub(self.uptime())).await;
+    }
+}
+
+/// The standby's thread, which ends when this is dropped.
+struct Thread {
+    executor: Arc<Executor<'static>>,
+    started: Instant,
+    warnings: Warnings,
+    _stop: channel::Sender<()>,
+}
+
+impl Thread {
+    fn start() -> io::Result<Self> {
+        let (_stop, stopped) = channel::bounded(1);
+        let executor = Arc::new(Executor::new());
+        let running = executor.clone();
+        // With async-std's `block_on`, this thread would compete for the process's sockets, and
+        // add a thread switch to their events.
+        let run = move || _ = futures_lite::future::block_on(running.run(stopped.recv()));
+        std::thread::Builder::new().name("zk-standby".into()).spawn(run)?;
+        Ok(Self { executor, started: Instant::now(), warnings: Warnings::default(), _stop })
+    }
+}
