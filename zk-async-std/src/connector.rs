@@ -9,7 +9,7 @@ use std::{
 
 use async_std::io::{Read, Write};
 use bytes::BytesMut;
-use zk_proto::client::{ConnectorIo, Driver, OffersThread, OwnThread, Runtime, StreamIo, drive};
+use zk_proto::client::{ConnectorIo, Driver, OffersThread, OwnThread, Runtime, StreamIo, drive, first_chunk};
 
 use crate::{AsyncStd, AsyncStdIo, io::read_into, standby};
 
@@ -93,7 +93,7 @@ impl<S: Read + Write + Unpin> StreamIo<S> for AsyncStdIo {
     }
 
     fn poll_write_stream(stream: &mut S, cx: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
-        Pin::new(stream).poll_write_vectored(cx, chunks)
+        Pin::new(stream).poll_write(cx, first_chunk(chunks))
     }
 
     fn poll_flush_stream(stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

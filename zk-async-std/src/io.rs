@@ -148,7 +148,7 @@ impl Io for AsyncStdIo {
         cx: &mut Context<'_>,
         chunks: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(stream).poll_write_vectored(cx, chunks)
+        poll_write(stream, cx, chunks)
     }
 
     fn timer(&self) -> AsyncStdTimer {
@@ -169,6 +169,27 @@ impl Io for AsyncStdIo {
         }
         polled
     }
+}
+
+/// Writes without raising `SIGPIPE`, which ends a program that does not ignore it. async-std's
+/// vectored write raises it.
+#[cfg(all(unix, not(target_vendor = "apple")))]
+fn poll_write(stream: &mut TcpStream, cx: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    use rustix::net::{SendFlags, sendmsg};
+    if chunks.len() > 1 {
+        match sendmsg(&*stream, chunks, &mut Default::default(), SendFlags::NOSIGNAL) {
+            // Only async-std's own write can register the waker.
+            Err(rustix::io::Errno::WOULDBLOCK) => {}
+            sent => return Poll::Ready(Ok(sent?)),
+        }
+    }
+    Pin::new(stream).poll_write(cx, zk_proto::client::first_chunk(chunks))
+}
+
+/// Writes. Windows has no signals, and on Apple's systems, sockets have `SO_NOSIGPIPE`.
+#[cfg(not(all(unix, not(target_vendor = "apple"))))]
+fn poll_write(stream: &mut TcpStream, cx: &mut Context<'_>, chunks: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    Pin::new(stream).poll_write_vectored(cx, chunks)
 }
 
 /// Returns the end of a read pause. The timers of other systems than Linux can be much coarser.
@@ -330,6 +351,45 @@ mod tests {
             let chunks = [IoSlice::new(b"ab"), IoSlice::new(b""), IoSlice::new(b"cde")];
 
             assert_eq!(poll_fn(|cx| io.poll_write(&mut stream, cx, &chunks)).await.unwrap(), 5);
+        });
+    }
+
+    #[test]
+    fn a_vectored_write_to_a_full_socket_wakes_its_writer() {
+        task::block_on(async {
+            let io = AsyncStdIo::new();
+            let (mut peer, mut stream) = connection(&io).await;
+            let chunk = vec![0; 1 << 20];
+            let chunks = [IoSlice::new(&chunk); 2];
+            while poll_fn(|cx| Poll::Ready(io.poll_write(&mut stream, cx, &chunks))).await.is_ready() {}
+
+            std::thread::spawn(move || io::copy(&mut peer, &mut io::sink()));
+
+            assert!(poll_fn(|cx| io.poll_write(&mut stream, cx, &chunks)).await.unwrap() > 0);
+        });
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn a_write_to_a_closed_connection_raises_no_signal() {
+        use zk_proto::client::StreamIo;
+        let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGPIPE]).unwrap();
+        task::block_on(async {
+            let io = AsyncStdIo::new();
+            let (_peer, mut stream) = connection(&io).await;
+            stream.shutdown(std::net::Shutdown::Write).unwrap();
+
+            for count in [1, 2] {
+                let chunks = vec![IoSlice::new(b"request"); count];
+                let results = [
+                    poll_fn(|cx| io.poll_write(&mut stream, cx, &chunks)).await,
+                    // As a `Connector` writes.
+                    poll_fn(|cx| AsyncStdIo::poll_write_stream(&mut stream, cx, &chunks)).await,
+                ];
+
+                assert_eq!(results.map(|result| result.unwrap_err().kind()), [io::ErrorKind::BrokenPipe; 2]);
+                assert_eq!(signals.pending().count(), 0, "{count} chunks");
+            }
         });
     }
 
