@@ -149,7 +149,11 @@ impl DoubleBarrier {
                 self.withdraw(session, own, snapshot.barrier_version).await?;
                 return Ok(Step::TimedOut);
             }
-            EntryState::TooFewMembers => self.wait_for_change(own, snapshot, deadline).await?,
+            EntryState::TooFewMembers => {
+                // If each member kept its list, memory would grow with the square of their number.
+                snapshot.names = Children::default();
+                self.wait_for_change(own, snapshot, deadline).await?;
+            }
         }
         Ok(Step::ReadAgain)
     }

@@ -92,19 +92,24 @@ impl DoubleBarrierGuard {
                     continue;
                 }
             };
-            match step {
-                LeaveStep::WaitFor(member) => self.wait_for_member(member, ready_stat, ready_watcher).await?,
+            let member = match step {
+                LeaveStep::WaitFor(member) => member.to_string(),
                 LeaveStep::DeleteAndWaitFor(member) => {
                     self.delete_own().await?;
-                    self.wait_for_member(member, ready_stat, ready_watcher).await?;
+                    member.to_string()
                 }
-                LeaveStep::Close => match self.close_barrier(&names, barrier_stat.version).await {
-                    Ok(()) => return Ok(()),
-                    // The barrier has changed since it was read, so read it again.
-                    Err(error) if is_conflict(&error) => {}
-                    Err(error) => wait_if_retryable(&self.barrier.client, error).await?,
-                },
-            }
+                LeaveStep::Close => {
+                    match self.close_barrier(&names, barrier_stat.version).await {
+                        Ok(()) => return Ok(()),
+                        // The barrier has changed since it was read, so read it again.
+                        Err(error) if is_conflict(&error) => {}
+                        Err(error) => wait_if_retryable(&self.barrier.client, error).await?,
+                    }
+                    continue;
+                }
+            };
+            drop(names);
+            self.wait_for_member(&member, ready_stat, ready_watcher).await?;
         }
     }
 

@@ -117,6 +117,7 @@ impl Store {
         if self.count_entries(&names) < limit {
             return Ok(true);
         }
+        drop(names);
         // Ignore the error: if the session has ended, the queue must be checked again too.
         _ = watcher.changed().await;
         // A `Stat` is cheaper than another list, but counts foreign children too. If those make the
