@@ -159,7 +159,7 @@ fn every_watch_ends_with_its_session() {
     server.connect(SessionId(0x99));
     drop((fired, waiting, tree));
     server.run_until_idle();
-    assert!(server.requests.is_empty(), "{:?}", server.requests);
+    assert_eq!(server.pending_ops(), [OpCode::Sync]);
 }
 
 /// After a reconnect, the client restores persistent watches with `setWatches2`, which servers

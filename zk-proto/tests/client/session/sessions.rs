@@ -55,7 +55,9 @@ fn an_expired_session_is_followed_by_a_new_one() {
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
     let mut later = ManualTask::pending(chrooted.get_data("/later"));
     server.connect(NEXT_SESSION);
-    assert_eq!(server.pending_paths(), ["/below/later"]);
+    assert_eq!(server.pending_ops(), [OpCode::Sync, OpCode::GetData]);
+    assert_eq!(server.pending_paths(), ["/", "/below/later"]);
+    server.answer(&zk_proto::record::SyncResponse { path: Some("/".into()) });
     server.answer(&data_reply("x"));
     assert!(later.result().is_ok());
 

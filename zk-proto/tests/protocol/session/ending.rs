@@ -92,7 +92,7 @@ fn a_renewed_session_keeps_the_clients_settings_and_drops_the_old_sessions_state
     assert_eq!(handshake.passwd.as_bytes(), [0; 16]);
     assert_eq!(pair.take_ops(), [OpCode::Auth], "credentials are kept");
     pair.deliver(&reply(AUTH_XID, 0, ErrorCode::Ok, &[]));
-    assert_eq!(pair.take_ops(), [], "watches are dropped");
+    assert_eq!(pair.take_ops(), [OpCode::Sync], "watches are dropped");
     assert_eq!(pair.take_events(), ["Connected new"]);
     assert_eq!(pair.session().config().servers.len(), 3);
 }

@@ -228,11 +228,12 @@ fn the_successor_of_a_local_session_syncs_before_it_reads_until_a_sync_has_succe
     assert_eq!(pair.take_ops(), []);
 }
 
+/// The client cannot always tell that a session was local.
 #[test]
-fn the_successor_of_a_session_that_its_own_server_has_ended_does_not_sync() {
+fn the_successor_of_any_expired_session_syncs_before_it_reads() {
     let mut pair = renewed_after(|pair| _ = pair.connect(&Handshake::session_expired()));
 
     pair.connect(&Handshake::default());
 
-    assert_eq!(pair.take_ops(), [OpCode::GetData]);
+    assert_eq!(pair.take_ops(), [OpCode::Sync, OpCode::GetData]);
 }
