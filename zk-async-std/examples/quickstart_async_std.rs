@@ -12,7 +12,7 @@ use std::{env, process::ExitCode, time::Duration};
 use async_std::task::block_on;
 use zk_async_std::{
     AddWatchMode, Client, CreateMode, Error, ErrorCode, OnExpiry, State,
-    recipes::{Lock, delete_recursive},
+    recipes::{Lock, delete_recursive, ensure_path},
     request::Create2,
 };
 use zk_testing::TestServer;
@@ -49,6 +49,12 @@ pub(crate) async fn run(servers: &str) -> Result<(), Error> {
         .await?;
     if let (Some(server), State::Connected { session, timeout, .. }) = (client.server(), client.state()) {
         println!("connected     {server}, session {session}, timeout {timeout:?}");
+    }
+    // Create a chroot once, when you set up a deployment. A service should not do this itself,
+    // because it would then accept a mistyped chroot.
+    if !client.root().is_none() {
+        ensure_path(&client, "/", None).await?;
+        println!("chroot        {} exists, and will stay", client.root());
     }
 
     // Creates a node for this program, and a client with that node as its root. The server appends

@@ -12,7 +12,7 @@ use std::{env, process::ExitCode, time::Duration};
 use zk_testing::TestServer;
 use zk_tokio::{
     AddWatchMode, Client, CreateMode, Error, ErrorCode, State,
-    recipes::{Lock, delete_recursive},
+    recipes::{Lock, delete_recursive, ensure_path},
     request::Create2,
 };
 
@@ -43,6 +43,12 @@ async fn run(servers: &str) -> Result<(), Error> {
         zk_tokio::builder(servers)?.connect_timeout(Duration::from_secs(10)).request_timeout(TIMEOUT).connect().await?;
     if let (Some(server), State::Connected { session, timeout, .. }) = (client.server(), client.state()) {
         println!("connected     {server}, session {session}, timeout {timeout:?}");
+    }
+    // Create a chroot once, when you set up a deployment. A service should not do this itself,
+    // because it would then accept a mistyped chroot.
+    if !client.root().is_none() {
+        ensure_path(&client, "/", None).await?;
+        println!("chroot        {} exists, and will stay", client.root());
     }
     visit(&client).await
 }

@@ -34,6 +34,8 @@ pub(in crate::client) struct RecipeState {
     pub(super) lapses: Lapses,
     /// The thread of each [step](super::steps) in progress.
     pub(super) steps: Vec<ThreadId>,
+    /// Whether a recipe has seen that the chroot of the connect string exists.
+    pub(super) is_chroot_found: bool,
     pub(super) refusals: Refusals,
     pub(super) write_limits: WriteLimits,
     pub(super) warnings: Warnings,

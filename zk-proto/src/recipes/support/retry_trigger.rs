@@ -17,9 +17,13 @@ use crate::{
     code::ErrorCode,
 };
 
-/// The only error for which a caller triggers a retry. After other errors, a retry can cause a
-/// disconnect: a read whose reply is too large, for example, breaks the connection each time.
 pub(crate) const NO_AUTH: Error = Error::Server(ErrorCode::NoAuth);
+
+/// Returns whether a caller triggers a retry after this error. After other errors, a retry can cause
+/// a disconnect: a read whose reply is too large, for example, breaks the connection each time.
+pub(crate) fn is_retried_on_request(error: &Error) -> bool {
+    matches!(error, Error::Server(ErrorCode::NoAuth) | Error::NoChroot(_))
+}
 
 /// The minimum time between two retries that the callers of one task trigger.
 const MIN_RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -87,10 +91,10 @@ impl RetryTrigger {
         or_client_ended(client, status.wait_for_result(&extract).await).await?
     }
 
-    /// Waits until the caller may return the stored `error`. After [`NO_AUTH`], that is when a new
-    /// retry has failed or timed out.
+    /// Waits until the caller may return the stored `error`. If it [`is_retried_on_request`],
+    /// that is when a new retry has failed or timed out.
     async fn retry_or_delay(&self, client: &Client, error: Error) {
-        if error != NO_AUTH {
+        if !is_retried_on_request(&error) {
             _ = client.sleep(ERROR_DELAY).await;
             return;
         }
