@@ -11,10 +11,15 @@ use core::cell::Cell;
 
 use super::{Contender, ContenderQueue, Number};
 use crate::{
+    SessionId,
     client::{Error, for_recipes::Skip},
     code::ErrorCode,
     recipes::support::{
-        cleanup::child, futures::BoxFuture, own_node::OwnNode, report::Report, session::session_timeout_once_connected,
+        cleanup::child,
+        futures::BoxFuture,
+        own_node::OwnNode,
+        report::Report,
+        session::{retry_in_any_session, session_timeout_once_connected},
     },
     record::Stat,
     request::Children,
@@ -77,7 +82,7 @@ impl<'q, 'a> ChildScan<'q, 'a> {
 
     /// Returns whether an ignored name suggests a foreign contender.
     pub(super) fn has_suspect(&self) -> bool {
-        self.foreign.get().is_some() || (self.has_leases.get() && !self.has_other_name.get())
+        self.foreign.get().is_some() || self.has_leases.get()
     }
 
     pub(crate) fn warn_of_foreign_contender(&self) {
@@ -145,11 +150,13 @@ impl ContenderQueue {
     /// semaphore, and may also be the path of another lock.
     async fn any_lease(&self) -> Result<Option<String>, Error> {
         let is_lease = |name: &&str| prefix_of(name).is_some_and(|prefix| prefix.ends_with("-lease-"));
-        let names = match self.client.get_children(&child(&self.path, "leases")).retry_throttled().await {
-            Ok((names, _)) => names,
-            Err(Error::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => return Ok(None),
-            Err(error) => return Err(error),
-        };
+        let path = child(&self.path, "leases");
+        let names =
+            match retry_in_any_session(&self.client, || self.client.get_children(&path).expect_acl_error()).await {
+                Ok((names, _)) => names,
+                Err(Error::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => return Ok(None),
+                Err(error) => return Err(error),
+            };
         for lease in names.iter().filter(is_lease).map(|name| format!("leases/{name}")) {
             if self.is_contender(&lease, |_| true).await? {
                 return Ok(Some(lease));
@@ -160,8 +167,9 @@ impl ContenderQueue {
 
     /// Returns whether the node exists, is ephemeral as all contenders are, and `is_ahead`.
     async fn is_contender(&self, name: &str, is_ahead: impl Fn(&Stat) -> bool) -> Result<bool, Error> {
-        match self.client.exists(&child(&self.path, name)).retry_throttled().await {
-            Ok(stat) => Ok(stat.is_some_and(|stat| stat.ephemeral_owner.0 != 0 && is_ahead(&stat))),
+        let path = child(&self.path, name);
+        match retry_in_any_session(&self.client, || self.client.exists(&path).expect_acl_error()).await {
+            Ok(stat) => Ok(stat.is_some_and(|stat| stat.ephemeral_owner != SessionId::NONE && is_ahead(&stat))),
             Err(Error::Server(ErrorCode::NoAuth)) => Ok(true),
             Err(error) => Err(error),
         }
@@ -174,6 +182,7 @@ impl ContenderQueue {
         name: &'a str,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
+            self.sighting.record_foreign(self.foreign_error(name));
             let limit = session_timeout_once_connected(&self.client).await.unwrap_or_default();
             match self.client.timeout(limit, self.wait_for_change(own.session(), name)).await {
                 Ok(changed) => changed.map(|_| true),

@@ -1,20 +1,24 @@
 //! Lets a call with a time limit tell a busy recipe from an outage.
 
-use core::{
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
-    time::Duration,
-};
-use std::sync::Arc;
+use core::time::Duration;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::{
     client::{Client, Error},
     session::State,
 };
 
-/// Records whether a server has told one call that it has to wait for other clients. Clones share
-/// the record. The default records nothing, for calls without a time limit.
+/// Records why a server has last told one call to wait. Clones share the record. The default records
+/// nothing, for calls without a time limit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sighting(Option<Arc<AtomicBool>>);
+pub(crate) struct Sighting(Option<Arc<Mutex<Option<Seen>>>>);
+
+#[derive(Debug)]
+enum Seen {
+    Rival,
+    /// A contender of another recipe, with the error that names it.
+    Foreign(Error),
+}
 
 impl Sighting {
     pub(crate) fn new() -> Self {
@@ -22,30 +26,35 @@ impl Sighting {
     }
 
     pub(crate) fn record(&self) {
-        if let Some(is_seen) = &self.0 {
-            is_seen.store(true, Relaxed);
-        }
+        self.replace(Some(Seen::Rival));
     }
 
-    /// Returns whether the call has had to wait for other clients, and that may still be so. It
-    /// says nothing once the client has been cut off for so long that sessions may have expired.
-    pub(crate) fn is_valid(&self, client: &Client) -> bool {
-        let is_seen = self.0.as_ref().is_some_and(|is_seen| is_seen.load(Relaxed));
-        is_seen && !matches!(client.state(), State::PresumedLost | State::Connecting)
+    pub(super) fn record_foreign(&self, error: Error) {
+        self.replace(Some(Seen::Foreign(error)));
     }
 
-    /// Waits for `future` for at most `limit`. Then returns `None` if the sighting is valid, and
-    /// otherwise fails with [`Error::TimedOut`].
+    /// Waits for `future` for at most `limit`. Then returns `None` if the call has seen a rival.
+    /// Otherwise it fails, with [`Error::TimedOut`] unless it has seen a foreign contender.
     pub(crate) async fn timeout_or_none<T, E: From<Error>>(
         &self,
         client: &Client,
         limit: Duration,
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<Option<T>, E> {
-        match client.timeout(limit, future).await {
-            Ok(result) => result.map(Some),
-            Err(Error::TimedOut { .. }) if self.is_valid(client) => Ok(None),
-            Err(error) => Err(error.into()),
+        let error = match client.timeout(limit, future).await {
+            Ok(result) => return result.map(Some),
+            Err(error) => error,
+        };
+        // After so long an outage, the rival's session may have expired too.
+        let is_cut_off = matches!(client.state(), State::PresumedLost | State::Connecting);
+        match self.replace(None).filter(|_| matches!(error, Error::TimedOut { .. }) && !is_cut_off) {
+            Some(Seen::Rival) => Ok(None),
+            Some(Seen::Foreign(error)) => Err(error.into()),
+            None => Err(error.into()),
         }
+    }
+
+    fn replace(&self, seen: Option<Seen>) -> Option<Seen> {
+        core::mem::replace(&mut self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner), seen)
     }
 }
