@@ -228,3 +228,15 @@ async fn close_waits_for_the_step_even_after_a_withdrawal() {
         assert!(election.has_successor_within(SECOND).await);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_hangs_delays_a_relinquish_by_a_session_timeout() {
+    let election = Election::start().await;
+    let job = election.start_job(async |_: &Step| ());
+
+    election.leader.relinquish(&election.term);
+
+    assert!(!election.has_successor_within(SESSION_TIMEOUT - SECOND).await);
+    assert!(election.has_successor_within(2 * SECOND).await);
+    job.finish();
+}

@@ -2,6 +2,10 @@
 
 mod aged_paths;
 #[cfg(feature = "test-hooks")]
+mod busy_or_outage;
+#[cfg(feature = "test-hooks")]
+mod closing_holders;
+#[cfg(feature = "test-hooks")]
 mod contention;
 #[cfg(feature = "test-hooks")]
 mod crashes;
@@ -10,6 +14,8 @@ mod double_barrier;
 #[cfg(feature = "test-hooks")]
 mod edge_cases;
 mod faults;
+#[cfg(feature = "test-hooks")]
+mod foreign_contenders;
 #[cfg(feature = "test-hooks")]
 mod full_keeper;
 mod guarded_work;

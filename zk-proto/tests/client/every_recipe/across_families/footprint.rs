@@ -57,3 +57,55 @@ fn a_boxed_call_does_nothing_before_its_first_poll() {
         assert_eq!(requests(), requests_before);
     });
 }
+
+/// Starts ten calls that have to wait, and asserts that none keeps the list of [`SIBLINGS`] names.
+async fn assert_waiters_are_small<F: Future>(env: &TestEnv, name: &str, call: impl Fn() -> F) {
+    const WAITERS: i64 = 10;
+    let mut waiters = Vec::from_iter((0..WAITERS).map(|_| Box::pin(call())));
+    for waiter in &mut waiters {
+        assert!(env.client.timeout(SECOND, waiter).await.is_err(), "{name} does not wait");
+    }
+
+    let bytes_per_waiter = -allocation_counter::measure(|| drop(waiters)).bytes_current / WAITERS;
+
+    // A name has at least 20 bytes.
+    assert!(bytes_per_waiter < 10 * SIBLINGS, "{name}: {bytes_per_waiter} bytes");
+}
+
+const SIBLINGS: i64 = 1_000;
+
+async fn create_siblings(env: &TestEnv, prefix: &str) {
+    ensure_path(&env.other_client, zk_proto::path::parent(prefix).unwrap(), None).await.unwrap();
+    for _ in 0..SIBLINGS {
+        env.other_client.create(prefix, b"").ephemeral().sequential().await.unwrap();
+    }
+}
+
+#[test]
+fn a_waiter_keeps_no_child_list() {
+    const LOCK_NODE: &str = "_c_3be498f4-e420-4aaa-bb40-031367eba665-lock-";
+    run(async |env| {
+        let client = &env.client;
+        create_siblings(&env, &format!("/lock/{LOCK_NODE}")).await;
+        let lock = Lock::new(client, "/lock").unwrap();
+        assert_waiters_are_small(&env, "lock", || lock.acquire()).await;
+        let fast = lock.clone().fast_handover();
+        assert_waiters_are_small(&env, "fast handover", || fast.acquire()).await;
+
+        create_siblings(&env, &format!("/semaphore/locks/{LOCK_NODE}")).await;
+        let semaphore = Semaphore::new(client, "/semaphore", 1).unwrap();
+        assert_waiters_are_small(&env, "semaphore", || semaphore.acquire()).await;
+
+        create_siblings(&env, "/barrier/member-with-a-name-").await;
+        let barrier = DoubleBarrier::new(client, "/barrier", 5_000).unwrap();
+        assert_waiters_are_small(&env, "double barrier", || barrier.enter()).await;
+
+        let work = WorkQueue::new(client, "/work").unwrap();
+        let mut deliveries = Vec::new();
+        for _ in 0..SIBLINGS {
+            work.put(b"").await.unwrap().into_result().unwrap();
+            deliveries.push(work.take().await.unwrap());
+        }
+        assert_waiters_are_small(&env, "worker", || work.take()).await;
+    });
+}

@@ -7,8 +7,12 @@ mod debug_output;
 mod event_streams;
 mod footprint;
 #[cfg(feature = "test-hooks")]
+mod giving_up;
+#[cfg(feature = "test-hooks")]
 mod keeper;
 mod late_writes;
+#[cfg(feature = "test-hooks")]
+mod missing_chroot;
 mod outcomes;
 mod refusals;
 mod repeated_calls;

@@ -1,0 +1,109 @@
+//! Closing a client while another thread is in a blocking step of a guard's work.
+
+use std::{
+    future::pending,
+    sync::mpsc,
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use tokio::time::{sleep, timeout};
+use zk_blocking::Wait;
+use zk_proto::{client::Client, recipes::*};
+use zk_testing::tokio::Cluster;
+
+const SECOND: Duration = Duration::from_secs(1);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A thread whose work is in a step until `finish`, and then waits at an `.await`.
+struct Work {
+    resume: mpsc::Sender<()>,
+    thread: JoinHandle<Result<(), Loss>>,
+}
+
+/// Starts `Work` under a guard of any type.
+macro_rules! start_work {
+    ($guard:expr) => {{
+        let guard = $guard;
+        let (entered, has_entered) = mpsc::channel();
+        let (resume, resumed) = mpsc::channel::<()>();
+        let work = async move {
+            entered.send(()).unwrap();
+            _ = resumed.recv();
+            pending().await
+        };
+        let thread = thread::spawn(move || guard.run(work).wait());
+        has_entered.recv().unwrap();
+        Work { resume, thread }
+    }};
+}
+
+impl Work {
+    async fn under_lock(client: &Client) -> Self {
+        start_work!(Lock::new(client, "/a").unwrap().acquire().await.unwrap())
+    }
+
+    fn finish(self) {
+        drop(self.resume);
+        assert!(self.thread.join().unwrap().is_err(), "the work ends with the loss");
+    }
+}
+
+fn has_ephemerals(cluster: &Cluster) -> bool {
+    cluster.dump("/").iter().any(|node| node.stat.ephemeral_owner.0 != 0)
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_node_of_each_guard_stays_until_its_step_ends() {
+    for recipe in ["lock", "writer", "several", "lease", "delivery"] {
+        let cluster = Cluster::new();
+        let client = cluster.connect().await.unwrap();
+        let work = match recipe {
+            "lock" => Work::under_lock(&client).await,
+            "writer" => start_work!(RwLock::new(&client, "/a").unwrap().write().await.unwrap()),
+            "several" => start_work!(MultiLock::new(&client, ["/a", "/b"]).unwrap().acquire().await.unwrap()),
+            "lease" => start_work!(Semaphore::new(&client, "/a", 1).unwrap().acquire().await.unwrap()),
+            _ => {
+                let queue = WorkQueue::new(&client, "/a").unwrap();
+                queue.put(b"item").await.unwrap().into_result().unwrap();
+                start_work!(queue.take().await.unwrap())
+            }
+        };
+
+        let closed = client.close();
+        sleep(SECOND).await;
+
+        assert!(has_ephemerals(&cluster), "{recipe}");
+        work.finish();
+        timeout(SECOND, closed).await.unwrap();
+        assert!(!has_ephemerals(&cluster), "{recipe}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_step_that_outlasts_the_close_timeout_leaves_the_session_to_expire() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let work = Work::under_lock(&client).await;
+
+    timeout(SESSION_TIMEOUT, client.close()).await.unwrap();
+
+    sleep(SESSION_TIMEOUT - SECOND).await;
+    assert!(has_ephemerals(&cluster));
+    sleep(SESSION_TIMEOUT).await;
+    assert!(!has_ephemerals(&cluster));
+    work.finish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn work_that_waits_at_an_await_does_not_delay_the_close() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let guard = Lock::new(&client, "/a").unwrap().acquire().await.unwrap();
+
+    let (ended, closed) =
+        tokio::join!(biased; guard.run(pending::<()>()), async { timeout(SECOND, client.close()).await });
+
+    assert!(ended.is_err() && closed.is_ok());
+    assert!(!has_ephemerals(&cluster));
+}
