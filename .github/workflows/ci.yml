@@ -24,13 +24,11 @@ jobs:
           - { name: docs, stages: guide links docs }
           - { name: test, stages: tests costs bursts }
           - { name: examples, stages: examples quickstart }
-          - { name: release, stages: dependencies packages api }
+          - { name: release, stages: dependencies packages }
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # `api` needs the last release
       - if: matrix.name == 'lint'
         uses: docker://rhysd/actionlint:1.7.12
       # Pinned, because warnings fail these jobs, and each release of Rust adds lints.

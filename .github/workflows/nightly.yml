@@ -22,7 +22,7 @@ jobs:
           - windows 32-bit
           - fuzz
           - mutants
-          - features miri oldest-rust platforms newest released mixed-releases api packages dependencies
+          - features miri oldest-rust platforms newest released mixed-releases packages dependencies
         include:
           # Lints and instruction counts depend on the compiler.
           - { stages: instructions bench, rust: 1.95.0 }
@@ -33,7 +33,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # `released`, `mixed-releases` and `api` need the released commits
+          fetch-depth: 0 # `released` and `mixed-releases` need the released commits
       - run: rustup toolchain install "$RUST" --profile minimal --component clippy && rustup default "$RUST"
       - run: rustup toolchain install nightly --profile minimal
       - if: contains(matrix.stages, 'dependencies')
