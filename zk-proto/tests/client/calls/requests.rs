@@ -241,8 +241,9 @@ fn a_call_beyond_the_limit_fails_when_the_session_ends() {
     drop(blocking_reads);
     // The client replaces the expired session. Any new id would do.
     server.connect(SessionId(0x99));
-    assert_eq!(server.pending_ops(), [OpCode::Sync, OpCode::GetData]);
-    assert_eq!(server.pending_paths(), ["/", "/next"]);
+    assert_eq!(server.pending_ops(), [OpCode::Sync]);
+    server.answer(&zk_proto::record::SyncResponse { path: Some("/".into()) });
+    assert_eq!(server.pending_paths(), ["/next"]);
     drop(next);
 }
 

@@ -353,7 +353,12 @@ fn a_registry_lists_the_instances_that_are_registered() {
 
         sleep_secs(RECOVERY_SECS).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["north", "south"]);
-        registration.unregister().await?;
+        // The call times out only once the session is presumed lost. The client finishes it later.
+        let start = Instant::now();
+        if let Err(error) = registration.unregister().await {
+            assert!(matches!(error, zk_tokio::Error::TimedOut { .. }), "{error}");
+            assert!(start.elapsed() >= Duration::from_secs(5));
+        }
         sleep_secs(RECOVERY_SECS).await;
         assert_eq!(Vec::from_iter(picked(&provider)), ["south"]);
         Ok(())
