@@ -106,7 +106,9 @@ fn ids(process: &Process) -> Fallible {
     let first_id = async || -> Fallible<_> { Ok(IdAllocator::new(number.clone(), block).take().await?) };
     process.case(number.path(), first_id(), async {
         // The writer has reserved 1 to 100, or 0 to 99 if it is 0.1.14 or older.
-        assert!((101..=102).contains(&first_id().await?));
+        let stored = number.get().await?;
+        assert!([101, 100].contains(&stored), "{stored}");
+        assert_eq!(first_id().await?, stored + 1);
         Ok(())
     });
     Ok(())

@@ -7,8 +7,11 @@ use NumberLayout::{CuratorInt, CuratorLong};
 const GZIP: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\0\xff\x01\x08\0\xf7\xff\0\0\0\0\0\0\0\x29\x05\x47\x90\x27\x08\0\0\0";
 
 #[test]
-fn longer_text_and_gzip_are_corrupt_and_stay_unchanged() {
-    let table: [(NumberLayout, &[u8]); 12] = [
+fn data_of_another_length_is_corrupt_and_stays_unchanged() {
+    let table: [(NumberLayout, &[u8]); 15] = [
+        (CuratorLong, br#"{"count": 5}"#),
+        (CuratorLong, b"\0\0\0\0\0\0\0\x29 and more"),
+        (CuratorInt, b"\0\0\0\0\0\0\0\x05"),
         (CuratorInt, GZIP),
         (CuratorLong, GZIP),
         (CuratorInt, b"10000"),
@@ -58,10 +61,32 @@ fn a_number_whose_bytes_look_like_text_or_gzip_reads_back() {
 }
 
 #[test]
-fn other_data_after_the_number_is_ignored() {
+fn no_write_is_computed_from_eight_digits() {
     run(async |env| {
-        env.client.create("/n", b"\0\0\0\0\0\0\0\x29 and more").await.unwrap();
+        env.client.create("/n", b"10000000").await.unwrap();
+        let number = AtomicNumber::new(&env.client, "/n").unwrap();
+        let as_binary = i64::from_be_bytes(*b"10000000");
+        let ambiguous = NumberError::Ambiguous(Bytes::from_static(b"10000000"));
 
-        assert_eq!(AtomicNumber::new(&env.client, "/n").unwrap().get().await, Ok(41));
+        assert_eq!(number.get().await, Ok(as_binary));
+        assert_eq!(number.add(1).await.unwrap_err(), ambiguous);
+        assert_eq!(number.update(|_| Some(1)).await.unwrap_err(), ambiguous);
+        assert_eq!(number.compare_and_set(as_binary, 1).await.unwrap_err(), ambiguous);
+        assert_eq!(IdAllocator::new(number.clone(), 5.try_into().unwrap()).take().await.unwrap_err(), ambiguous);
+        assert_eq!(env.data("/n").unwrap(), "10000000");
+
+        assert_eq!(number.set(7).await, Ok(Outcome::Applied(())));
+        assert_eq!(number.add(1).await, Ok(Outcome::Applied(Counted { before: 7, after: 8 })));
+    });
+}
+
+#[test]
+fn a_32_bit_counter_counts_through_numbers_that_look_like_digits() {
+    run(async |env| {
+        env.client.create("/n", b"0000").await.unwrap();
+
+        let added = AtomicNumber::new(&env.client, "/n").unwrap().layout(CuratorInt).add(1).await;
+
+        assert_eq!(added, Ok(Outcome::Applied(Counted { before: 808_464_432, after: 808_464_433 })));
     });
 }
