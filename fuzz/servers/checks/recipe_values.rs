@@ -159,11 +159,9 @@ async fn check_releases_and_map(client: &Client, choice: u8, fields: &Fields) ->
     let map = SharedMap::new(client, "/map", Utf8)?;
     let Outcome::Applied(_) = map.set(text, other_text).await? else { return Ok(()) };
     let mut seen = map.ready().await?;
-    // `SharedMap` ignores nodes without data, so an empty value reads back as missing.
-    let expected = Some(other_text).filter(|value| !value.is_empty());
-    while seen.get(text).is_none() && expected.is_some() {
+    while seen.get(text).is_none() {
         seen = map.changed(&seen).await?;
     }
-    assert!(seen.get(text) == expected, "recipe {choice}: read back {seen:?} for {fields:?}");
+    assert!(seen.get(text) == Some(other_text), "recipe {choice}: read back {seen:?} for {fields:?}");
     Ok(())
 }

@@ -28,13 +28,31 @@ pub(super) fn keep<T: Serialize + DeserializeOwned>(stored: &str, new: &str) -> 
     });
     // The type may read a field that it does not write, such as an alias. A field is unknown only
     // if the type accepts any value for it.
-    names.retain(|probed| {
+    let are_ignored = |probed: &[String]| {
         [&*known, new].into_iter().all(|text| {
-            let text = merge(stored, &known, text, &mut |name, _| (name == probed).then_some(PROBE));
+            let text = merge(stored, &known, text, &mut |name, _| has(probed, name).then_some(PROBE));
             serde_json::from_str::<T>(&text).is_ok()
         })
-    });
-    (!names.is_empty()).then(|| merge(stored, &known, new, &mut |name, value| names.contains(name).then_some(value)))
+    };
+    let unknown = bisect(&Vec::from_iter(names), &are_ignored);
+    (!unknown.is_empty()).then(|| merge(stored, &known, new, &mut |name, value| has(&unknown, name).then_some(value)))
+}
+
+/// Returns the `names` that pass `test`, in their order. Each test parses the whole value, so this
+/// tests many names at once, and splits only a group that fails.
+fn bisect(names: &[String], test: &dyn Fn(&[String]) -> bool) -> Vec<String> {
+    if names.is_empty() || test(names) {
+        return names.to_vec();
+    }
+    if names.len() == 1 {
+        return Vec::new();
+    }
+    let (left, right) = names.split_at(names.len() / 2);
+    [bisect(left, test), bisect(right, test)].concat()
+}
+
+fn has(sorted_names: &[String], name: &str) -> bool {
+    sorted_names.binary_search_by(|other| other.as_str().cmp(name)).is_ok()
 }
 
 /// Gets the name and the value of a field that only `stored` has, and returns the value to add.
