@@ -1,11 +1,14 @@
-//! Binds a write to the very node that was read.
+//! Binds a delete to the very node that was read.
 //!
 //! A node that is deleted and created again has version 0, and servers compare only versions. So
 //! the client first creates a *witness*, an ephemeral child with a unique name, and reads the
-//! node's `czxid` behind it. The write's transaction deletes the witness. No client can delete a
+//! node's `czxid` behind it. The delete's transaction removes the witness. No client can delete a
 //! node that has a child, so if the witness still exists, the node is still the same.
 //!
 //! A witness is no lock. A client that deletes the node deletes all its witnesses too.
+//!
+//! A set gets no witness, because the server would then remove a container that never had a child.
+//! The `czxid` in its reply shows afterwards whether it has overwritten another node.
 
 use crate::{
     SessionId,
@@ -25,6 +28,9 @@ use crate::{
 
 const PREFIX: &str = "_witness-";
 
+/// The number of hex digits behind the prefix.
+const ID_DIGITS: usize = 32;
+
 /// Dropping this deletes the client's own witness in the background.
 pub(in crate::recipes) struct Witness {
     own: OwnNode,
@@ -33,6 +39,7 @@ pub(in crate::recipes) struct Witness {
 }
 
 pub(super) enum Witnessed {
+    /// The node is still as it was read, and now has a witness.
     Yes(Witness),
     /// The node has changed since it was read.
     Changed,
@@ -41,57 +48,44 @@ pub(super) enum Witnessed {
 }
 
 impl Witness {
-    /// Returns whether a write that depends on a node's data needs a witness. A set gets none,
-    /// because the server would then remove a container that never had a child.
-    pub(super) fn is_needed(_read: &Stat, is_delete: bool) -> bool {
-        is_delete
-    }
-
+    /// Returns whether the node at `path` is a witness of any client.
     pub(in crate::recipes) fn is_at(path: &str) -> bool {
-        crate::path::name(path).starts_with(PREFIX)
+        is_witness(crate::path::name(path))
     }
 
-    /// `acl` is that of the caller's new nodes.
+    /// Creates a witness below `path`, whose node was `read`. `acl` is that of the caller's new nodes.
     pub(super) fn create<'a>(
         client: &'a Client,
         path: &'a str,
         read: &'a Stat,
-        is_delete: bool,
         acl: Option<&'a [Acl]>,
     ) -> BoxFuture<'a, Result<Witnessed, Error>> {
         Box::pin(async move {
-            let mut witnessed = Self::try_create(client, path, read, is_delete, acl).await;
-            // A delete must not need an ACL, and a witness has no data to protect.
-            if witnessed.as_ref().is_err_and(is_acl_needed) {
-                witnessed = Self::try_create(client, path, read, is_delete, Some(&Acl::read_only())).await;
+            let mut result = Self::try_create(client, path, read, acl).await;
+            // A program that only deletes has no reason to name an ACL, and a witness has no data.
+            if result.as_ref().is_err_and(is_acl_needed) {
+                result = Box::pin(Self::try_create(client, path, read, Some(&Acl::read_only()))).await;
             }
-            match witnessed {
-                Err(error) if ErrorClass::of(&error) != ErrorClass::Definite => Err(error),
-                Err(error) => match error.code() {
+            match result {
+                Err(error) if ErrorClass::of(&error) == ErrorClass::Definite => match error.code() {
                     Some(ErrorCode::NoNode | ErrorCode::BadVersion) => Ok(Witnessed::Changed),
                     // An ACL or a quota.
                     Some(_) => Ok(Witnessed::No),
                     None => Err(error),
                 },
-                witnessed => witnessed,
+                result => result,
             }
         })
     }
 
     /// Retries within the session, and keeps the name. A second witness, or one that is still being
     /// deleted in the background, would make the write fail.
-    async fn try_create(
-        client: &Client,
-        path: &str,
-        read: &Stat,
-        is_delete: bool,
-        acl: Option<&[Acl]>,
-    ) -> Result<Witnessed, Error> {
-        // With too many ephemeral nodes, the end of the session would stop the servers.
+    async fn try_create(client: &Client, path: &str, read: &Stat, acl: Option<&[Acl]>) -> Result<Witnessed, Error> {
+        // An ephemeral node has no children. And witnesses must leave room for the session's locks.
         if read.ephemeral_owner != SessionId(0) || client.has_many_ephemerals() {
             return Ok(Witnessed::No);
         }
-        let has_real_child = |names: &Children| names.iter().any(|name| !name.starts_with(PREFIX));
+        let has_real_child = |names: &Children| names.iter().any(|name| !is_witness(name));
         let session = wait_for_session(client).await?;
         let list = || client.get_children(path).in_session(session).into_future();
         // Programs that list these children would take the witness for one of them.
@@ -138,10 +132,8 @@ impl Witness {
             return Ok(Witnessed::Changed);
         }
         let mut paths = vec![own.path().to_owned()];
-        if is_delete {
-            let all = names.iter().filter(|name| name.starts_with(PREFIX)).map(|name| child(path, name));
-            paths.extend(all.filter(|path| path != own.path()));
-        }
+        let all = names.iter().filter(|name| is_witness(name)).map(|name| child(path, name));
+        paths.extend(all.filter(|path| path != own.path()));
         Ok(Witnessed::Yes(Self { own, paths }))
     }
 
@@ -154,4 +146,9 @@ impl Witness {
     pub(super) fn forget(self) {
         self.own.forget();
     }
+}
+
+/// Checks the whole name, because a program's own node must be neither hidden nor deleted.
+fn is_witness(name: &str) -> bool {
+    name.strip_prefix(PREFIX).is_some_and(|id| id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
