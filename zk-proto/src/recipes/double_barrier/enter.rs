@@ -104,7 +104,7 @@ impl DoubleBarrier {
         let spec = NodeSpec {
             parent: &self.path,
             has_outer_container: false,
-            writes_parent: true,
+            has_persistent_parent: true,
             prefix: &name,
             is_unique: true,
             data: &self.data,

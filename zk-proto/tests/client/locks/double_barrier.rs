@@ -140,7 +140,7 @@ fn only_kazoos_layout_lets_a_waiting_member_in_after_a_brief_opening() {
 
 /// Acts as a Curator member that opens the barrier, and leaves early (apache/curator#416).
 #[test]
-fn known_fault_a_member_misses_the_round_when_curator_leaves_early() {
+fn a_member_misses_the_round_when_curator_leaves_early() {
     run(async |env| {
         let barrier = barrier(&env.client, 2, DoubleBarrierLayout::Curator);
         let mut paused = pin!(barrier.enter());
@@ -191,7 +191,8 @@ fn a_latecomer_leaves_after_kazoo_even_if_ready_is_gone() {
 
 /// A stalled server holds back the write that closes one round, and applies it during the next.
 /// Returns whether a paused member of that round, and the members that wait for it, hang.
-async fn hangs_after_a_late_close(env: &TestEnv) -> bool {
+async fn hangs_after_a_late_close(env: &TestEnv, before_round: impl AsyncFn()) -> bool {
+    before_round().await;
     let layout = DoubleBarrierLayout::default();
     // The dropped guard leaves `ready` behind, so the next member closes that round.
     drop(barrier(&env.other_client, 1, layout).enter().await.unwrap());
@@ -201,6 +202,7 @@ async fn hangs_after_a_late_close(env: &TestEnv) -> bool {
     // The server deletes empty containers every 10 s.
     env.sleep_ms(5_000).await;
 
+    before_round().await;
     let next_round = barrier(&env.other_client, 3, layout);
     let mut paused = pin!(async { next_round.enter().await.unwrap().leave().await.unwrap() });
     assert!(is_waiting(env, &mut paused).await);
@@ -214,15 +216,15 @@ async fn hangs_after_a_late_close(env: &TestEnv) -> bool {
 
 /// The new container repeats the versions of the old one, so the late write passes its check.
 #[test]
-fn known_fault_a_member_hangs_when_the_container_is_recreated() {
-    run_with_short_session(async |env| assert!(hangs_after_a_late_close(&env).await));
+fn a_member_hangs_when_curators_container_is_recreated() {
+    run_with_short_session(async |env| {
+        let create_as_curator = async || _ = env.other_client.create("/b", b"").container().await.unwrap();
+
+        assert!(hangs_after_a_late_close(&env, create_as_curator).await);
+    });
 }
 
 #[test]
-fn a_late_close_does_not_end_the_next_round_at_a_persistent_path() {
-    run_with_short_session(async |env| {
-        ensure_path(&env.other_client, "/b", None).await.unwrap();
-
-        assert!(!hangs_after_a_late_close(&env).await);
-    });
+fn a_late_close_does_not_end_the_next_round() {
+    run_with_short_session(async |env| assert!(!hangs_after_a_late_close(&env, async || {}).await));
 }

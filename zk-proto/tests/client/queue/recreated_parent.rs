@@ -35,7 +35,7 @@ async fn take_beside_a_paused_consumer(env: &TestEnv, is_exact: bool) -> [Bytes;
 }
 
 #[test]
-fn known_fault_an_item_is_taken_twice_and_another_lost_when_the_container_is_recreated() {
+fn an_item_is_taken_twice_and_another_lost_when_the_container_is_recreated() {
     for is_exact in [false, true] {
         run(async |env| {
             put_as_curator(&env, "first").await;
