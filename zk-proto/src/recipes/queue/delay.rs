@@ -42,10 +42,6 @@ use crate::client::{Client, Error};
 ///
 /// Due times are stored as milliseconds since 1970. An item with a time before 1970 is due at once.
 ///
-/// At an exhausted sequence counter, only items with the same due time get the same name. Unlike
-/// the takes of a `Queue`, these do not guard against that, so such an item can be lost if there
-/// are several consumers.
-///
 /// # Compatibility
 ///
 /// Entries are named `queue-|<hexadecimal milliseconds>|<number>`, and their data is in Curator's

@@ -105,6 +105,17 @@ fn a_queue_delivers_each_item_once() {
     }
 }
 
+#[test]
+fn a_delay_queue_delivers_each_item_once_even_if_the_due_times_are_equal() {
+    assert_each_item_arrives_once(
+        "delay",
+        "/q",
+        |client| DelayQueue::new(client, "/q", || SystemTime::UNIX_EPOCH).unwrap(),
+        async |queue, item| queue.put(SystemTime::UNIX_EPOCH, &[item]).await,
+        async |queue| certain_item(queue.take_timeout(SECOND).await),
+    );
+}
+
 /// A take guards against a repeated name by writing the queue's node. A UUID makes that needless.
 #[test]
 fn a_take_writes_the_queues_node_only_if_the_name_can_repeat() {
