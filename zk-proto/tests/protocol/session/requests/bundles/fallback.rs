@@ -81,6 +81,21 @@ fn a_reply_to_a_later_read_of_a_bundle_is_a_protocol_error() {
 }
 
 #[test]
+fn an_error_for_a_bundle_that_overtakes_a_write_is_a_protocol_error() {
+    let mut pair = supporting_bundles();
+    submit_write(&mut pair, 'w');
+    submit_reads(&mut pair, "ab");
+    let sent = pair.take_requests();
+    assert_eq!(abbreviate(&sent), ["=", "(ab)"]);
+
+    pair.deliver(&reply(sent[1].xid, ANY_ZXID, ErrorCode::from(-10), &[]));
+
+    assert_eq!(pair.take_events()[0], "w: Lost");
+    pair.connect(&Handshake::default());
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b"]);
+}
+
+#[test]
 fn a_reply_with_too_few_results_resends_only_the_unanswered_reads() {
     let mut pair = supporting_bundles();
     submit_reads(&mut pair, "abc");
