@@ -136,8 +136,7 @@ fn a_request_that_panics_harms_no_other() {
     let before = client.get_data("/before").send();
 
     // `send` encodes the request, so it panics before the future is dropped.
-    let panicked =
-        catch_unwind(AssertUnwindSafe(|| drop(client.request(PanickingRequest::InEncode).send().outliving_drop(true))));
+    let panicked = catch_unwind(AssertUnwindSafe(|| drop(client.request(PanickingRequest::InEncode).send())));
     let mut behind = ManualTask::new(client.get_data("/behind"));
     assert!(panicked.is_err() && behind.is_pending());
     server.run_until_idle();
@@ -153,8 +152,8 @@ fn a_request_that_panics_harms_no_other() {
 #[test]
 fn a_request_that_panics_leaks_no_memory() {
     let (_server, client) = ScriptedServer::connected();
-    let plain = |panicking: PanickingRequest| drop(client.request(panicking).send().outliving_drop(true));
-    let watched = |panicking| drop(client.request_watched(panicking).send().outliving_drop(true));
+    let plain = |panicking: PanickingRequest| drop(client.request(panicking).send());
+    let watched = |panicking| drop(client.request_watched(panicking).send());
     let attempts: [(&dyn Fn(PanickingRequest), _); 3] = [
         (&plain, PanickingRequest::InEncode),
         (&watched, PanickingRequest::InPath),

@@ -63,7 +63,7 @@ fn low_limits_shed_the_load_that_a_server_cannot_take() {
 /// the client first checks the sizes of a lost `multi_read`'s nodes, and fails the call if the
 /// reply would be huge.
 #[test]
-fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
+fn a_lost_multi_read_is_resent_unless_it_is_huge_or_dropped() {
     run(async |env| {
         env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
         let lose_next_reads = |count| {
@@ -78,10 +78,16 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_detached() {
         lose_next_reads(100);
         assert_eq!(read("/").await.unwrap_err(), Error::LostRepeatedly { connections: 6 });
         assert_eq!(read("/huge").await.unwrap_err(), Error::LostRepeatedly { connections: 1 });
-        // No caller waits for a detached read, so it is not worth resending.
-        drop(read("/").send().outliving_drop(true));
+        // No caller waits for a dropped read, so it is not worth resending.
+        let mut dropped = read("/").send();
+        let sent_before = env.requests().len();
+        while env.requests().len() == sent_before {
+            assert!(poll_once(&mut dropped).await.is_none());
+            env.sleep_ms(1).await;
+        }
+        drop(dropped);
 
-        // Requests are handled in order, so this waits until the detached read has been lost.
+        // Requests are handled in order, so this waits until the dropped read has been lost.
         env.client.exists("/").await.unwrap();
         // The connections lost by each of the four reads above.
         assert_eq!(env.faults().len(), 5 + 6 + 1 + 1);

@@ -95,12 +95,6 @@ fn a_watched_request_that_is_dropped_leaves_no_watch() {
     server.run_until_idle();
     assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::RemoveWatches], vec!["/answered"]));
     server.answer(&EmptyRecord);
-
-    // Detached: the request is made, but the watch has no watcher.
-    drop(client.get_data("/detached").watch().send().outliving_drop(true));
-    server.run_until_idle();
-    server.answer(&data_reply("x"));
-    assert_eq!((server.pending_ops(), server.pending_paths()), (vec![OpCode::RemoveWatches], vec!["/detached"]));
 }
 
 #[test]

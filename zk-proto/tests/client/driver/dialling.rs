@@ -31,7 +31,7 @@ fn advance_in_steps(driven: &mut DrivenClient, total: Duration, step: Duration) 
 /// The connection first serves a request and lasts a second. The client then considers it stable,
 /// and redials without a back-off.
 fn disconnect(driven: &mut DrivenClient, index: usize) {
-    drop(driven.client.get_data("/").send().outliving_drop(true));
+    let _read = driven.client.get_data("/").send();
     driven.run_until_idle();
     driven.advance(Duration::from_secs(1));
     driven.net.socket(index).borrow_mut().is_closed_by_server = true;

@@ -73,9 +73,7 @@ impl Hold {
     pub(crate) fn last_poll(self, env: &TestEnv, future: &mut LocalTask, cx: &mut Context<'_>) -> Poll<()> {
         match self.event {
             Event::Nothing => {}
-            Event::FullSendQueue => {
-                (0..MAX_REQUESTS).for_each(|_| drop(env.client.exists("/").send().outliving_drop(true)))
-            }
+            Event::FullSendQueue => (0..MAX_REQUESTS).for_each(|_| env.spawn(env.client.exists("/").send()).detach()),
             Event::Disconnect => env.cut_network(),
             Event::Expiry => env.expire(&env.client),
         }
