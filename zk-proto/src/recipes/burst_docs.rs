@@ -27,8 +27,8 @@ macro_rules! burst_docs {
     };
     (holds_node) => {
         burst_docs!(
-            "Each call can add ephemeral nodes to the session, whose paths must stay below 1 MiB in total. Keep at \
-             most a few thousand such nodes at once."
+            "Each call can add ephemeral nodes to the session, whose paths are limited to about 2 MiB in total. Beyond \
+             that, calls fail with `Error::TooManyEphemerals`."
         )
     };
     ($limit_text:literal) => {

@@ -97,13 +97,10 @@ const MAX_OPERATIONS: usize = 1000;
 /// A transaction takes at most 512 KiB in a server's log. That includes the chroot, and every id
 /// that an `auth` ACL entry expands to. Servers keep their last 500 transactions in memory. To keep
 /// the average size below 64 KiB, the client sends up to seven tiny no-op transactions after a
-/// large one. Two weaknesses of the servers remain:
+/// large one. Two limits remain:
 ///
-/// * **Many ephemeral nodes can break the ensemble.** Since 3.6, the transaction that ends a
-///   session lists all their paths. Followers leave the quorum if it is above 2 MiB, such as for
-///   25,000 paths of 90 bytes. Keep [`ephemeral_bytes`](crate::metrics::Metrics::ephemeral_bytes)
-///   below 512 KiB, where the client warns through `tracing`, and spread more nodes over several
-///   sessions.
+/// * **A session's ephemeral paths are limited** to about 2 MiB, such as 22,000 paths of 90 bytes.
+///   Further creates fail with [`Error::TooManyEphemerals`]. Spread more nodes over several sessions.
 /// * **A transaction can exceed a hard quota.** Servers check each operation against the usage
 ///   before the transaction, so a transaction of 1,000 creates succeeds despite a quota of 10
 ///   nodes. Use single calls where a quota must hold.

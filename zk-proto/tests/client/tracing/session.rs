@@ -180,28 +180,6 @@ fn an_undeleted_receipt_is_traced_with_its_path() {
 }
 
 #[test]
-fn too_many_ephemeral_nodes_are_traced_once() {
-    with_recorder(Recorder::default(), |recorder| {
-        let (mut server, client) = ScriptedServer::connected();
-        recorder.take();
-
-        // Ending a session with 1 MiB of ephemeral paths can break the ensemble, so the client
-        // warns well before that. Each path here has 200 kB, and the third crosses the threshold.
-        for (number, expected_warnings) in [0, 0, 1, 0].into_iter().enumerate() {
-            let path = format!("/{number}{}", "x".repeat(200_000));
-            let reply = Create2Response { path: Some(path.as_str().into()), stat: Stat::default() };
-            server.call(client.create(&path, b"").ephemeral(), &reply).unwrap();
-
-            let traced = recorder.take();
-            assert_eq!(traced.len(), expected_warnings, "{traced:?}");
-            assert!(traced.iter().all(|line| line.starts_with("WARN too many ephemeral nodes")), "{traced:?}");
-        }
-        // Each path has 200,002 bytes and a 4-byte length.
-        assert_eq!(client.metrics().ephemeral_bytes, 4 * 200_006);
-    });
-}
-
-#[test]
 fn a_node_above_the_small_node_limit_is_traced_once() {
     with_recorder(Recorder::default(), |recorder| {
         let (mut server, client) = ScriptedServer::connected();
