@@ -26,8 +26,7 @@ use crate::threads::{in_thread, resolve};
 /// * It sorts the addresses, and tries another one every 250 ms. Addresses that did not respond
 ///   before come last.
 /// * It reports progress and failures to the machine, and sets `TCP_NODELAY`.
-/// * With the feature `dns-srv`, it finds servers through SRV records. Read "Security fixes" in the
-///   README of `zk-dns` first.
+/// * With the feature `dns-srv`, it finds servers through SRV records.
 ///
 /// A connection (a *link*) to a `tls://` server needs a TLS layer. Either the machine [has
 /// one](Machine::has_tls_layer), as a client's driver does, or the loop has [its
