@@ -18,7 +18,12 @@ use crate::error::SettingsError;
 pub(super) struct Module {
     pub(super) line: usize,
     pub(super) class: String,
-    pub(super) options: BTreeMap<String, String>,
+    pub(super) options: BTreeMap<String, OptionValue>,
+}
+
+pub(super) struct OptionValue {
+    pub(super) line: usize,
+    pub(super) text: String,
 }
 
 /// Parses a text whose lines end with LF, and returns the modules of each section.
@@ -67,9 +72,10 @@ impl Parser<'_> {
         self.advance();
         let mut options = BTreeMap::new();
         while self.lookahead != Token::Symbol(';') {
+            let line = self.tokens.line;
             let key = self.expect_text("an option, or ; after the last one")?;
             self.expect_symbol('=', "= after the name of an option")?;
-            options.insert(key, self.expect_text("a value in double quotes")?);
+            options.insert(key, OptionValue { line, text: self.expect_text("a value in double quotes")? });
         }
         self.advance();
         Ok(Module { line, class, options })

@@ -69,11 +69,17 @@ fn may_appear_in_errors(property: &Property) -> bool {
     configures_zookeeper_client(&property.key) && !property.key.to_ascii_lowercase().ends_with("password")
 }
 
-/// Detects `password=…`, `password: …` and `x.password …`.
+/// Detects `password=…`, `password: …` and `x.password …`. Also detects the key of a store's
+/// password with any separator, unless a path has it as the name of a file.
 fn assigns_password(value: &str) -> bool {
     let value = value.to_ascii_lowercase();
     let has_separator = value.split("password").skip(1).any(|after| after.trim_start().starts_with(['=', ':']));
-    has_separator || value.contains(".password ")
+    let has_store_key = ["zookeeper.ssl.keystore.", "zookeeper.ssl.truststore."].iter().any(|key| {
+        let Some((before, after)) = value.split_once(key) else { return false };
+        let is_file_name = (before.is_empty() || before.ends_with(['/', '\\'])) && !after.contains(['=', ' ']);
+        !is_file_name
+    });
+    has_separator || has_store_key || value.contains(".password ")
 }
 
 /// Detects `export key = value`, which parses as the key `export` with the setting as its value.

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt::Display};
 
 use super::{joined, properties::Property, security_keys::is_security_setting};
-use crate::error::{SettingsError, display_key};
+use crate::error::SettingsError;
 
 /// ZooKeeper's names, and Kafka's for the same properties.
 const KAFKA_ALIASES: [(&str, &str); 11] = [
@@ -76,12 +76,10 @@ impl<'a> Keys<'a> {
             |property: &&Property| is_security_setting(&property.key) || is_security_setting(&property.intended_key);
         match self.remaining.values().filter(is_refused).min_by_key(|property| property.line) {
             Some(property) => {
-                let reason = "this security setting is unknown or not supported";
-                Err(SettingsError::at_line(
-                    self.file,
-                    property.line,
-                    format_args!("{}: {reason}", display_key(&property.key)),
-                ))
+                // The message omits the key: after a typo in a password's line, it holds the password.
+                let hint = if property.key.is_ascii() { "" } else { "; its key has a character that is not ASCII" };
+                let reason = format_args!("this security setting is unknown or not supported{hint}");
+                Err(SettingsError::at_line(self.file, property.line, reason))
             }
             None => Ok(()),
         }

@@ -2,10 +2,10 @@
 
 use std::{env, fmt::Display, path::MAIN_SEPARATOR_STR};
 
-use super::jaas::{self, Module};
+use super::jaas::{self, Module, OptionValue};
 use crate::{
     credentials::Sasl,
-    error::{SettingsError, display_key, display_name},
+    error::{SettingsError, display_name},
     file::{self, DefaultEncoding},
     kerberos::KerberosLogin,
     value,
@@ -51,7 +51,7 @@ impl Sasl {
     /// # Errors
     ///
     /// When the file has a syntax error, the section is missing or has several modules, or a module
-    /// or option is not listed above. The error names the line, module or option.
+    /// or option is not listed above. The error names the line.
     pub fn from_jaas(contents: &[u8], section: &str) -> Result<Self, SettingsError> {
         parse("jaas.conf", contents, section, &mut Vec::new())
     }
@@ -72,11 +72,7 @@ pub(crate) fn parse(
     };
     if let Some(second) = modules.next() {
         let reason = "a second login module in one section is not supported";
-        return Err(SettingsError::at_line(
-            name,
-            second.line,
-            format_args!("{}: {reason}", display_key(&second.class)),
-        ));
+        return Err(SettingsError::at_line(name, second.line, reason));
     }
     let mut options = Options { file: name, module };
     let login = match options.module.class.as_str() {
@@ -84,12 +80,13 @@ pub(crate) fn parse(
         class if DIGEST_MODULES.contains(&class) => {
             Sasl::DigestMd5 { user: options.take_required("username")?, password: options.take_required("password")? }
         }
-        class => return Err(options.error(class, "this login module is not supported")),
+        _ => return Err(SettingsError::at_line(name, options.module.line, "this login module is not supported")),
     };
     // The login has taken the options that it uses. Any that remain must be safe to ignore.
     let is_ignored = |key: &str| IGNORED_OPTIONS.contains(&key) || key.starts_with("user_");
-    match options.module.options.keys().find(|key| !is_ignored(key.as_str())) {
-        Some(key) => Err(options.error(key, "this option is unknown or not supported")),
+    // The message omits the key: after a misplaced quote, it is a part of a password.
+    match options.module.options.iter().find(|(key, _)| !is_ignored(key)) {
+        Some((_, value)) => Err(SettingsError::at_line(name, value.line, "an option is unknown or not supported")),
         None => Ok(login),
     }
 }
@@ -146,8 +143,8 @@ struct Options<'a> {
 
 impl Options<'_> {
     /// Removes an option, and returns its value with each `${name}` expanded.
-    fn take(&mut self, key: &str) -> Result<Option<String>, SettingsError> {
-        let Some(value) = self.module.options.remove(key) else { return Ok(None) };
+    fn take(&mut self, key: &'static str) -> Result<Option<String>, SettingsError> {
+        let Some(OptionValue { text: value, .. }) = self.module.options.remove(key) else { return Ok(None) };
         // `file::decode` has replaced invalid UTF-8 with this character.
         if value.contains(char::REPLACEMENT_CHARACTER) {
             return Err(self.error(key, "this is not UTF-8: save the file as UTF-8"));
@@ -156,16 +153,16 @@ impl Options<'_> {
         expand(&value).map(Some).ok_or_else(|| self.error(key, reason))
     }
 
-    fn take_required(&mut self, key: &str) -> Result<String, SettingsError> {
+    fn take_required(&mut self, key: &'static str) -> Result<String, SettingsError> {
         self.take(key)?.ok_or_else(|| self.error(key, "this option is missing"))
     }
 
-    fn take_boolean(&mut self, key: &str) -> Result<Option<bool>, SettingsError> {
+    fn take_boolean(&mut self, key: &'static str) -> Result<Option<bool>, SettingsError> {
         self.take(key)?.as_deref().map(value::boolean).transpose().map_err(|reason| self.error(key, reason))
     }
 
-    fn error(&self, key: &str, reason: impl Display) -> SettingsError {
-        SettingsError::at_line(self.file, self.module.line, format_args!("{}: {reason}", display_key(key)))
+    fn error(&self, key: &'static str, reason: impl Display) -> SettingsError {
+        SettingsError::at_line(self.file, self.module.line, format_args!("{key}: {reason}"))
     }
 }
 

@@ -81,29 +81,21 @@ fn a_keytab_needs_the_kerberos_feature_but_no_environment_variable() {
 }
 
 #[test]
-fn errors_name_unsupported_modules_and_options() {
+fn errors_name_the_line_of_unsupported_modules_and_options() {
     struct Case {
         module: &'static str,
         options: &'static str,
         message: &'static str,
     }
     for Case { module, options, message } in [
-        Case {
-            module: "com.example.LdapModule required",
-            options: "",
-            message: "com.example.LdapModule: this login module",
-        },
+        Case { module: "com.example.LdapModule required", options: "", message: "this login module" },
         Case { module: DIGEST, options: "username=a password=b tokenauth=true", message: "tokenauth: this option" },
         // `user_bob` is how a server's section lists its users.
         Case { module: DIGEST, options: "user_bob=secret", message: "username: this option is missing" },
         Case { module: DIGEST, options: r#"username=a password="${secret}""#, message: "password: it has a ${…}" },
-        Case {
-            module: DIGEST,
-            options: "username=a password=b; other.Module optional",
-            message: "other.Module: a second",
-        },
+        Case { module: DIGEST, options: "username=a password=b; other.Module optional", message: "a second" },
         // Option names are case-sensitive, so `useKeytab` is unknown.
-        Case { module: KERBEROS, options: "useKeyTab=true useKeytab=true", message: "useKeytab: this option" },
+        Case { module: KERBEROS, options: "useKeyTab=true useKeytab=true", message: "an option is unknown" },
         Case { module: KERBEROS, options: "useKeyTab=yes", message: "useKeyTab: expected true or false" },
         Case { module: KERBEROS, options: "useKeyTab=true useFirstPass=true", message: "useFirstPass: only false" },
         Case { module: KERBEROS, options: "useKeyTab=true isInitiator=false", message: "isInitiator: only true" },
@@ -119,6 +111,11 @@ fn errors_name_unsupported_modules_and_options() {
         println!("{module} {options}");
         assert_error_contains(parse_client_section(module, options), &["jaas.conf, line 2: ", message]);
     }
+}
+
+#[test]
+fn an_unknown_option_has_its_own_line() {
+    assert_error_contains(parse_client_section(KERBEROS, "useKeyTab=true\n\nuseKeytab=true"), &["line 4: an option"]);
 }
 
 #[test]

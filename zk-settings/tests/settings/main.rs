@@ -5,6 +5,7 @@ mod environment;
 mod files;
 mod jaas;
 mod layers;
+mod mistyped_secrets;
 mod properties;
 mod security_settings;
 #[cfg(unix)]
