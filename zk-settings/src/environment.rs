@@ -20,6 +20,7 @@ impl Settings {
     /// |---|---|
     /// | `ZK_SERVERS`, `ZK_AUTH`, `ZK_SASL`, `ZK_JAAS`, `ZK_CLIENT_CONFIG` | `servers`, `auth`, `sasl`, `jaas`, `client_config` |
     /// | `ZK_DEFAULT_ACL`, `ZK_CONTAINER_ANCESTORS` | `default_acl`, `container_ancestors` |
+    /// | `ZK_SESSION_TIMEOUT`, `ZK_REQUEST_TIMEOUT` | `session_timeout`, `request_timeout`; they need a unit, as in `20s` |
     /// | `ZK_BALANCED_SERVERS` | `balanced_servers` |
     /// | `ZK_COMPATIBLE_WITH_3_4` | `compatible_with_3_4` |
     /// | `ZK_TLS` | `tls.enabled` |
@@ -70,6 +71,8 @@ impl Settings {
         Ok(Self {
             servers: variables.parsed("ZK_SERVERS", str::parse)?,
             balanced_servers: variables.parsed("ZK_BALANCED_SERVERS", value::count)?,
+            session_timeout: variables.parsed("ZK_SESSION_TIMEOUT", value::duration)?,
+            request_timeout: variables.parsed("ZK_REQUEST_TIMEOUT", value::duration)?,
             auth: auth.map_err(|error| SettingsError::new("ZK_AUTH", error.reason()))?.into_iter().collect(),
             default_acl: variables.parsed("ZK_DEFAULT_ACL", Acl::parse_list)?,
             container_ancestors: variables.parsed("ZK_CONTAINER_ANCESTORS", value::boolean)?,
