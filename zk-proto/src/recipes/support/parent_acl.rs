@@ -69,7 +69,8 @@ async fn could_create_children(client: &Client, path: &str, acl: &[Acl]) -> Resu
     let parent = Create2 { acl: Some(acl), ..Create2::new(path, b"") };
     // The server could refuse the client's default ACL before it checks the permissions.
     let open = Acl::open();
-    let probe = client.multi().default_acl(&open).create_with(parent).create(&child, b"").create(&child, b"");
+    let probe =
+        client.multi().create_with(parent).create_with_acl(&child, b"", &open).create_with_acl(&child, b"", &open);
     match probe.expect_acl_error().await {
         // Operation 0 creates `path` itself.
         Err(Error::Multi(failure)) if failure.index == 0 => Err(Error::Server(failure.error)),

@@ -12,36 +12,56 @@ use crate::{
     record::Acl,
 };
 
-/// Returns the ACL to copy from the node at `old` to its replacement at `new`. Call it only if the
-/// queue has no ACL setting.
-///
-/// Returns `None` if there is nothing to preserve: the client has a default ACL for `new`, `old` is
-/// gone, or the ACL of `old` gives all clients the `ADMIN` permission, and so protects nothing.
+/// Reads the ACL of the entry at `path`, in a form that the client can store again, apart from
+/// [masked digests](has_masked_digest). Returns `None` if the entry is gone.
 ///
 /// # Errors
 ///
 /// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the ACL.
+pub(crate) async fn read_entry_acl(client: &Client, session: SessionId, path: &str) -> Result<Option<Vec<Acl>>, Error> {
+    let mut acl = match retry_in_session(client, || client.get_acl(path).in_session(session).expect_acl_error()).await {
+        Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
+        read => read?.0,
+    };
+    // Keeper lists no entry for an open node.
+    if acl.is_empty() {
+        return Ok(Some(Acl::open()));
+    }
+    // A stored entry that matches no client must not keep the item from being put back or moved.
+    acl.retain(|entry| has_masked_digest(entry) || !client.refuses_entry(entry));
+    Ok(Some(acl))
+}
+
+/// Returns the ACL to copy from the node at `old` to its replacement at `new`. Call it only if the
+/// queue has no ACL setting.
+///
+/// Returns `None` if the client's default for `new` exposes nothing: it grants all clients no more
+/// than `old` does, `old` is gone, or all clients have `ADMIN` there.
+///
+/// # Errors
+///
+/// As [`read_entry_acl`].
 pub(crate) async fn acl_to_copy(
     client: &Client,
     session: SessionId,
     old: &str,
     new: &str,
 ) -> Result<Option<Arc<[Acl]>>, Error> {
-    if has_default_acl(client, new) {
+    let default_perms =
+        client.default_acl().and_then(|default| Some(perms_of_all(&default.for_node(&client.root().to_server(new))?)));
+    if default_perms == Some(Perms::NONE) {
         return Ok(None);
     }
-    let mut acl = match retry_in_session(client, || client.get_acl(old).in_session(session)).await {
-        Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
-        read => read?.0,
-    };
-    let is_open = acl.iter().any(|entry| has_scheme(entry, "world") && entry.perms.contains(Perms::ADMIN));
-    if acl.is_empty() || is_open {
-        return Ok(None);
-    }
-    // A stored entry that matches no client must not keep the item from being put back or moved.
-    // Callers handle the masked ones.
-    acl.retain(|entry| has_masked_digest(entry) || !client.refuses_entry(entry));
-    Ok(Some(acl.into()))
+    let Some(acl) = read_entry_acl(client, session, old).await? else { return Ok(None) };
+    let old_perms = perms_of_all(&acl);
+    let exposes_nothing =
+        old_perms.contains(Perms::ADMIN) || default_perms.is_some_and(|perms| old_perms.contains(perms));
+    Ok((!exposes_nothing).then(|| acl.into()))
+}
+
+/// Returns the permissions that an ACL grants to all clients.
+fn perms_of_all(acl: &[Acl]) -> Perms {
+    acl.iter().filter(|entry| has_scheme(entry, "world")).fold(Perms::NONE, |all, entry| all | entry.perms)
 }
 
 fn has_default_acl(client: &Client, path: &str) -> bool {
@@ -68,13 +88,12 @@ pub(crate) fn warn_of_open_dead_letters(client: &Client, queue: Arc<str>, dead: 
 
 /// Returns the permissions of all clients on the node at `path`, or `None` if the read fails.
 async fn world_perms(client: &Client, path: &str) -> Option<Perms> {
-    let acl = match client.get_acl(path).await {
-        Ok((acl, _)) => acl,
+    match client.get_acl(path).await {
+        Ok((acl, _)) => Some(perms_of_all(&acl)),
         // The node is private even to this client.
-        Err(Error::Server(ErrorCode::NoAuth)) => return Some(Perms::NONE),
-        Err(_) => return None,
-    };
-    Some(acl.iter().filter(|entry| has_scheme(entry, "world")).fold(Perms::NONE, |all, entry| all | entry.perms))
+        Err(Error::Server(ErrorCode::NoAuth)) => Some(Perms::NONE),
+        Err(_) => None,
+    }
 }
 
 /// Returns whether the server has replaced this entry's digest by `x`. It does that for a client

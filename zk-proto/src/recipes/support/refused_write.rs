@@ -1,0 +1,33 @@
+//! Explains why a server has refused to set a node's data.
+
+use core::time::Duration;
+
+use super::{futures::first, session::wait_for_disconnect};
+use crate::{
+    acl::is_for_children_only,
+    client::{Client, Error},
+    code::ErrorCode,
+};
+
+/// Returns the error for a set of `path` that has failed with `code`. After `NoAuth`, it reads the
+/// node's ACL. That only improves the message, so it waits neither for a reconnect nor beyond
+/// `time_left`.
+pub(crate) async fn explain_refused_write(
+    client: &Client,
+    path: &str,
+    code: ErrorCode,
+    time_left: Option<Duration>,
+) -> Error {
+    if code != ErrorCode::NoAuth {
+        return Error::Server(code);
+    }
+    let mut read = client.get_acl(path).expect_acl_error();
+    if let Some(limit) = time_left {
+        read = read.timeout(limit);
+    }
+    let is_for_children = first! {
+        read = read.into_future() => read.is_ok_and(|(acl, _)| is_for_children_only(&acl)),
+        () = wait_for_disconnect(client) => false,
+    };
+    if is_for_children { Error::NotWritable(path.into()) } else { Error::Server(code) }
+}
