@@ -86,7 +86,9 @@ fn assert_mixed_run_needs(exception: &str, config: &Config) {
 
 #[test]
 fn a_failed_login_does_not_oblige_a_client_to_dial_fast_again() {
-    assert_mixed_run_needs("slow dials after a failed login", &Config::default());
+    let run = |seed| sim::run(seed, &Config::default(), &Owners).unwrap_or_else(|failure| panic!("{failure}"));
+
+    assert!((0..200).map(run).any(|report| report.coverage.get("exception", "slow dials after a failed login") > 0));
 }
 
 #[test]

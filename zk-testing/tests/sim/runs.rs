@@ -176,18 +176,27 @@ fn a_kept_node_deletes_the_older_copy_if_a_late_create_lands_before_its_retry() 
     let mut config = Config::default();
     config.trace = true;
 
-    let report = sim::run(2_082_100_068, &config, &sim::KeptNodes).unwrap_or_else(|failure| panic!("{failure}"));
+    let run = |seed| sim::run(seed, &config, &sim::KeptNodes).unwrap_or_else(|failure| panic!("{failure}"));
 
-    // The seed must still cause that order. The commits of the node `seq-26-` show it.
-    let commits = report.trace.iter().filter_map(|line| {
+    // The checks of a run judge the deletion. The commits show that some run has had one.
+    assert!((0..1_000).map(run).any(|report| deletes_an_older_copy(report.trace.iter())));
+}
+
+/// Returns whether a sequential kept node was created twice, and its older copy was then deleted.
+fn deletes_an_older_copy<'a>(trace: impl Iterator<Item = &'a String>) -> bool {
+    let commits = trace.filter_map(|line| {
         let (_, effect) = line.split_once(": [")?;
         let (kind, rest) = effect.split_once(" { path: \"")?;
         let (path, _) = rest.split_once('"')?;
-        (path.contains("seq-26-") && matches!(kind, "Created" | "Deleted")).then_some((kind, path))
+        (path.contains("seq-") && matches!(kind, "Created" | "Deleted")).then_some((kind, path))
     });
-    let commits: Vec<_> = commits.collect();
-    let [("Created", older), ("Created", _), ("Deleted", deleted), ..] = commits[..] else { panic!("{commits:?}") };
-    assert_eq!(deleted, older);
+    let mut by_prefix = std::collections::BTreeMap::<_, Vec<_>>::new();
+    for (kind, path) in commits {
+        by_prefix.entry(path.trim_end_matches(char::is_numeric)).or_default().push((kind, path));
+    }
+    by_prefix.values().any(|commits| {
+        matches!(commits[..], [("Created", older), ("Created", newer), ("Deleted", deleted), ..] if older != newer && deleted == older)
+    })
 }
 
 /// A workload whose clients get other settings.

@@ -7,6 +7,8 @@ mod batched_reads;
 mod callers_code;
 mod conversions;
 mod created_nodes;
+mod dropped_writes;
+mod ephemeral_limit;
 mod footprint;
 mod load;
 mod lost_bursts;

@@ -25,7 +25,7 @@ async fn the_default_acl_of_a_transaction_applies_only_to_its_creates() {
     let acl = Acl::read_only();
 
     let multi = client.multi().check("/changed", 0).set_data("/changed", b"new", 0).delete("/deleted", 0);
-    multi.op(Op::check("/changed", 1)).create("/created", b"").default_acl(&acl).await.unwrap();
+    multi.op(Op::check("/changed", 1)).create_with_acl("/created", b"", &acl).await.unwrap();
 
     assert_eq!(client.get_acl("/created").await.unwrap().0, [Acl::anyone(Perms::READ)]);
     assert_eq!(client.get_acl("/changed").await.unwrap().0, Acl::open());

@@ -12,6 +12,7 @@ mod created_stats;
 mod debug_output;
 mod deletions;
 mod disconnecting_reads;
+mod empty_values;
 mod faults;
 mod foreign_numbers;
 mod idempotent;
@@ -24,9 +25,11 @@ mod lost_bursts;
 #[cfg(feature = "test-hooks")]
 mod lost_sessions;
 mod outcomes;
+mod oversized_writes;
 mod panicking_codecs;
 mod protected;
 mod receipts;
+mod recreated_nodes;
 mod refusals;
 #[cfg(feature = "test-hooks")]
 mod releases;
@@ -36,5 +39,8 @@ mod shared_writes;
 mod transactions;
 #[cfg(feature = "test-hooks")]
 mod tree_walks;
+#[cfg(feature = "json")]
+mod unknown_fields;
+mod unnamed_acls;
 #[cfg(feature = "test-hooks")]
 mod write_batcher;

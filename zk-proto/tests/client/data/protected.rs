@@ -251,7 +251,7 @@ fn a_default_acl_is_chosen_by_the_path_without_the_prefix() {
     // The node's real name begins with `_c_<uuid>-`. The rule matches only the requested path.
     let rule = |path: &str| (path == "/a/slot-").then(Acl::read_only);
     run_with(
-        |builder| builder.default_acl_by_path(rule),
+        |builder| builder.acl_rule(rule),
         async |env| {
             let (path, _) = create_slot(&env.client).await.unwrap();
 

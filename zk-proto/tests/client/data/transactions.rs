@@ -19,9 +19,7 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
     // The server logs the user's id with each create, so a long name reaches the limit sooner.
     client.add_auth(AuthInfo::digest("a-user-with-a-name-of-some-length", "secret")).await.unwrap();
     let acl = Acl::creator_all();
-    let create = |count| {
-        (0..count).fold(client.multi().default_acl(&acl), |multi, n| multi.op(Op::create(format!("/{n}"), b"")))
-    };
+    let create = |count| client.multi().ops((0..count).map(|n| Op::create_with_acl(format!("/{n}"), b"", &acl)));
 
     // The server expands `creator_all` to the user's id in each create, so the log record is much
     // larger than the request. Followers leave the quorum if a record is above about 2 MiB. So the

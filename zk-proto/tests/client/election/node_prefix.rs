@@ -15,7 +15,7 @@ fn a_candidate_whose_layout_follows_its_prefix_waits_for_a_leader_with_the_prefi
 
             assert!(!candidate.is_leading(), "there are two leaders");
             drop(leader);
-            assert!(!candidate.gained().await.unwrap().path().starts_with("/a/V_"));
+            assert!(candidate.gained().await.unwrap().path().starts_with("/a/V_"));
         });
     }
 }

@@ -18,9 +18,9 @@ const SEQUENCE_DIGITS: usize = 10;
 enum Defaults {
     /// Only a `default_acl`.
     General,
-    /// Also a `default_acl_by_path` that has rules only for the [`SHARED_PARENTS`].
+    /// Also an `acl_rule` that has rules only for the [`SHARED_PARENTS`].
     RulesForParents,
-    /// A `default_acl_by_path` that has a different rule for each path.
+    /// An `acl_rule` that has a different rule for each path.
     RuleForEachPath,
 }
 
@@ -29,10 +29,8 @@ impl Defaults {
         let builder = builder.default_acl(&named_acl("default"));
         match self {
             Self::General => builder,
-            Self::RulesForParents => {
-                builder.default_acl_by_path(|path| SHARED_PARENTS.contains(&path).then(|| named_acl(path)))
-            }
-            Self::RuleForEachPath => builder.default_acl_by_path(|path| Some(rule_for_each_path(path))),
+            Self::RulesForParents => builder.acl_rule(|path| SHARED_PARENTS.contains(&path).then(|| named_acl(path))),
+            Self::RuleForEachPath => builder.acl_rule(|path| Some(rule_for_each_path(path))),
         }
     }
 
@@ -57,7 +55,7 @@ fn rule_for_each_path(path: &str) -> Vec<Acl> {
     named_acl(if is_reader { path_for_rule(path) } else { path })
 }
 
-/// Returns what `default_acl_by_path` gets for the node at `path`.
+/// Returns what `acl_rule` gets for the node at `path`.
 fn path_for_rule(path: &str) -> &str {
     let digits = path.bytes().rev().take_while(u8::is_ascii_digit).count();
     // A claim has the whole name of its item, and is not sequential itself.

@@ -233,10 +233,8 @@ fn a_waiter_does_not_mistake_the_holders_node_for_its_own_of_that_name() {
     });
 }
 
-/// Older releases of a program use the layout's names with this order of setters, and would not
-/// wait for a node with the prefix. So the names must stay.
 #[test]
-fn a_lock_whose_layout_follows_its_prefix_has_the_layouts_names_and_waits_for_both() {
+fn a_lock_has_its_prefix_whether_that_precedes_or_follows_its_layout() {
     for layout in [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper] {
         run(async |env| {
             let prefix_last = Lock::new(&env.other_client, "/a").unwrap().layout(layout).node_prefix("V_").unwrap();
@@ -249,7 +247,7 @@ fn a_lock_whose_layout_follows_its_prefix_has_the_layouts_names_and_waits_for_bo
             first.release().await.unwrap();
 
             let second = layout_last.acquire().await.unwrap();
-            assert!(second.path().contains("lock"), "{}", second.path());
+            assert!(second.path().starts_with("/a/V_"), "{}", second.path());
             assert!(prefix_last.acquire_now().or_none().await.unwrap().is_none(), "there are two holders");
         });
     }

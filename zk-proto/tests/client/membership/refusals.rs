@@ -29,7 +29,7 @@ fn a_node_with_a_ttl_stays_while_its_new_data_is_refused() {
         kept.set_data("news");
         env.sleep_ms(MINUTE_MS).await;
 
-        assert_eq!(kept.state(), KeptState::Failed(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(kept.state(), KeptState::Failed(Error::NotWritable("/node".into())));
         env.allow_everything("/node").await;
         env.wait_for_retries().await;
         assert_eq!(kept.established().await.unwrap().created, created);

@@ -11,6 +11,7 @@ mod debug_output;
 #[cfg(feature = "test-hooks")]
 mod delayed_items;
 mod diverted_items;
+mod dropped_takes;
 #[cfg(feature = "test-hooks")]
 mod edge_cases;
 mod faults;
@@ -19,7 +20,6 @@ mod full_queues;
 #[cfg(feature = "test-hooks")]
 mod keeper;
 mod late_writes;
-mod layouts;
 #[cfg(feature = "test-hooks")]
 mod long_queues;
 mod lost_bursts;
@@ -30,6 +30,7 @@ mod recreated_parent;
 mod refusals;
 mod request_timeout;
 mod returned_items;
+mod setter_order;
 #[cfg(feature = "test-hooks")]
 mod waiting_workers;
 mod withheld_events;

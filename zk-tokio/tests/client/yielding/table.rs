@@ -169,7 +169,7 @@ async fn every_view_of_an_ended_client_yields() {
     let mut tree_events = tree.events();
     let mut group_events = members.events();
     let mut service_events = directory.events();
-    let text = String::new();
+    let text = String::from("text");
 
     client.close().await;
 
