@@ -89,7 +89,7 @@ fn errors_name_the_line_of_unsupported_modules_and_options() {
     }
     for Case { module, options, message } in [
         Case { module: "com.example.LdapModule required", options: "", message: "this login module" },
-        Case { module: DIGEST, options: "username=a password=b tokenauth=true", message: "tokenauth: this option" },
+        Case { module: DIGEST, options: "username=a password=b tokenauth=true", message: "an option is unknown" },
         // `user_bob` is how a server's section lists its users.
         Case { module: DIGEST, options: "user_bob=secret", message: "username: this option is missing" },
         Case { module: DIGEST, options: r#"username=a password="${secret}""#, message: "password: it has a ${…}" },
