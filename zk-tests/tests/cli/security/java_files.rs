@@ -113,7 +113,7 @@ fn an_unsupported_setting_is_named_before_any_connection() {
 
     zk.run(&format!("--client-config {config} ls"))
         .fails(exit::USAGE, &["ocsp.properties, line 2: zookeeper.ssl.ocsp: "]);
-    zk.run(&format!("--jaas {jaas} ls")).fails(exit::USAGE, &["ldap.jaas, line 1: a.LdapModule: "]);
+    zk.run(&format!("--jaas {jaas} ls")).fails(exit::USAGE, &["ldap.jaas, line 1: this login module"]);
     zk.run("--client-config /no/such/file ruok").fails(exit::USAGE, &["/no/such/file: cannot read it"]);
 }
 
