@@ -28,15 +28,24 @@ where
         Ok(thread) => thread,
         Err(error) => return driver.failure_reporter()(error),
     };
-    let host = Host { place: Place::default(), thread: thread.clone() };
+    let host = Host { place: Place::default(), started: thread.started, warnings: thread.warnings.clone() };
     let (at_home, on_standby) = standby::tasks(driver, host, drive);
     task::spawn(at_home);
-    thread.executor.spawn(on_standby).detach();
+    // Only this task keeps the thread, so that it ends even while the program's runtime is blocked.
+    thread
+        .executor
+        .clone()
+        .spawn(async move {
+            on_standby.await;
+            drop(thread);
+        })
+        .detach();
 }
 
 struct Host {
     place: Place,
-    thread: Arc<Thread>,
+    started: Instant,
+    warnings: Arc<Warnings>,
 }
 
 impl standby::Host for Host {
@@ -45,11 +54,11 @@ impl standby::Host for Host {
     }
 
     fn warnings(&self) -> &Warnings {
-        &self.thread.warnings
+        &self.warnings
     }
 
     fn uptime(&self) -> Duration {
-        self.thread.started.elapsed()
+        self.started.elapsed()
     }
 
     async fn sleep_until(&self, uptime: Duration) {
@@ -61,7 +70,7 @@ impl standby::Host for Host {
 struct Thread {
     executor: Arc<Executor<'static>>,
     started: Instant,
-    warnings: Warnings,
+    warnings: Arc<Warnings>,
     _stop: channel::Sender<()>,
 }
 
@@ -74,6 +83,6 @@ impl Thread {
         // add a thread switch to their events.
         let run = move || _ = futures_lite::future::block_on(running.run(stopped.recv()));
         std::thread::Builder::new().name("zk-standby".into()).spawn(run)?;
-        Ok(Self { executor, started: Instant::now(), warnings: Warnings::default(), _stop })
+        Ok(Self { executor, started: Instant::now(), warnings: Arc::default(), _stop })
     }
 }

@@ -34,15 +34,20 @@ where
     };
     let runtimes = Arc::new(Runtimes::new(home, thread.runtime.clone()));
     let io = TaskIo::on(io, runtimes.clone());
-    let host = Host { runtimes, thread: thread.clone() };
+    let host = Host { runtimes, started: thread.started, warnings: thread.warnings.clone() };
     let (at_home, on_standby) = standby::tasks(driver, host, |driver| drive(driver, io));
     tokio::spawn(at_home);
-    thread.runtime.spawn(on_standby);
+    // Only this task keeps the thread, so that it ends even while the program's runtime is blocked.
+    thread.runtime.clone().spawn(async move {
+        on_standby.await;
+        drop(thread);
+    });
 }
 
 struct Host {
     runtimes: Arc<Runtimes>,
-    thread: Arc<Thread>,
+    started: std::time::Instant,
+    warnings: Arc<Warnings>,
 }
 
 impl standby::Host for Host {
@@ -51,15 +56,15 @@ impl standby::Host for Host {
     }
 
     fn warnings(&self) -> &Warnings {
-        &self.thread.warnings
+        &self.warnings
     }
 
     fn uptime(&self) -> Duration {
-        self.thread.started.elapsed()
+        self.started.elapsed()
     }
 
     async fn sleep_until(&self, uptime: Duration) {
-        sleep_until(Instant::from_std(self.thread.started + uptime)).await;
+        sleep_until(Instant::from_std(self.started + uptime)).await;
     }
 
     /// A runtime with a backlog of slow tasks can poll a task, and yet neglect its sockets and
@@ -83,7 +88,7 @@ impl standby::Host for Host {
 struct Thread {
     runtime: Handle,
     started: std::time::Instant,
-    warnings: Warnings,
+    warnings: Arc<Warnings>,
     _stop: oneshot::Sender<()>,
 }
 
@@ -97,6 +102,6 @@ impl Thread {
         let runtime = runtime::Builder::new_current_thread().enable_io().enable_time().build()?;
         let handle = runtime.handle().clone();
         _ = sender.send(runtime);
-        Ok(Self { runtime: handle, started: std::time::Instant::now(), warnings: Warnings::default(), _stop })
+        Ok(Self { runtime: handle, started: std::time::Instant::now(), warnings: Arc::default(), _stop })
     }
 }

@@ -80,3 +80,28 @@ async fn a_connector_has_a_standby_and_follows_a_clock_that_is_paused_later() {
 
     timeout(Duration::from_millis(200), client.sleep(Duration::from_millis(100))).await.unwrap().unwrap();
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn the_thread_ends_with_the_last_client_even_while_the_runtime_is_blocked() {
+    use std::{env, fs, process::Command};
+    const IS_CHILD: &str = "ZK_TEST_OWN_STANDBY";
+    // The clients of other tests share the thread, so this test reruns itself in a child process.
+    if env::var_os(IS_CHILD).is_none() {
+        let mut child = Command::new(env::current_exe().unwrap());
+        let output = child.arg("the_thread_ends_with_the_last_client").env(IS_CHILD, "1").output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+        return;
+    }
+    let has_standby = || {
+        let mut threads = fs::read_dir("/proc/self/task").unwrap().flatten();
+        threads.any(|thread| fs::read_to_string(thread.path().join("comm")).is_ok_and(|name| name == "zk-standby\n"))
+    };
+    let server = TestServer::start().unwrap();
+    let client = builder(&server).connect().await.unwrap();
+    block_until(has_standby);
+
+    drop(client);
+
+    block_until(|| server.sessions().is_empty() && !has_standby());
+}
