@@ -167,7 +167,6 @@
 //! | `discovery` | `recipes::discovery`, service discovery that is compatible with Curator |
 //! | `tls-ring` | TLS: the module `tls`, and the builder's method `tls` |
 //! | `settings` | client settings from TOML, the environment and the Java client's files |
-//! | `cli` | the command-line tool `zk` |
 //! | `tracing` (the only default) | logs and spans |
 //!
 //! The [feature table](zk_proto#features) has the others. In the repository, it is

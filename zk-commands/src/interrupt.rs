@@ -16,13 +16,14 @@ use std::{
     thread,
 };
 
+use zk_blocking::Wait;
 use zk_proto::client::Client;
 
 use crate::{
     child,
     failure::Failure,
     platform::{self, Interrupt},
-    runtime::{CLOSE_TIMEOUT, Wait},
+    session::CLOSE_TIMEOUT,
 };
 
 /// The exit code that shells show for a process that was ended by Ctrl-C.

@@ -1,12 +1,13 @@
 //! Finds servers of one ensemble whose trees differ, as after a restore that one of them missed.
 
+use zk_blocking::Wait;
 use zk_proto::{Server, Zxid, client::Error, code::ErrorCode, path::CONFIG_NODE};
 
 use super::{
     membership::{ClosingSession, works},
     probe::{ServerReport, status_of},
 };
-use crate::{options::Options, runtime::Wait};
+use crate::options::Options;
 
 /// Servers that have different numbers of nodes after the same transaction.
 #[derive(Debug)]

@@ -1,12 +1,9 @@
 //! The sessions of a command with two trees, such as `diff` and `mirror`.
 
+use zk_blocking::Wait;
+
 use super::Session;
-use crate::{
-    failure::Failure,
-    options::Options,
-    output::Output,
-    runtime::{CLOSE_TIMEOUT, Wait},
-};
+use crate::{failure::Failure, options::Options, output::Output, session::CLOSE_TIMEOUT};
 
 /// Runs `work` with a session for each of two trees. Both are the same session, unless `other`
 /// names the second tree's servers. Error messages label the trees with the two side names.

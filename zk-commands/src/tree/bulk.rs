@@ -2,12 +2,13 @@
 
 use std::iter;
 
+use zk_blocking::Wait;
 use zk_proto::{
     recipes::{BulkWrites, Written},
     request::Op,
 };
 
-use crate::{runtime::Wait, session::Session};
+use crate::session::Session;
 
 /// How many operations a command collects before it applies them. `BulkWrites` combines about as
 /// many in one request.

@@ -5,12 +5,12 @@
 //! which are equal in an ensemble that was restored from a snapshot. So this module commits empty
 //! transactions through both sessions: within one ensemble, their zxids never decrease.
 
+use zk_blocking::Wait;
 use zk_proto::{Zxid, client::Error, request::Op};
 
 use super::{compare::TreeRoot, rebase::relative_path};
 use crate::{
     failure::{About, Failure},
-    runtime::Wait,
     session::Session,
 };
 

@@ -5,7 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{runtime::Wait, session::Session};
+use zk_blocking::Wait;
+
+use crate::session::Session;
 
 /// Operations that take less time than this show nothing.
 const DELAY: Duration = Duration::from_millis(400);

@@ -14,6 +14,7 @@ use clap_complete::{
     Generator,
     shells::{Bash, Fish, Zsh},
 };
+use zk_blocking::Wait;
 use zk_proto::client::{Client, Error};
 
 use self::quoting::LastWord;
@@ -21,7 +22,6 @@ use crate::{
     failure::Failure,
     input::{node_path::NodePath, words::words},
     options::Options,
-    runtime::Wait,
     session,
     text::escape,
 };

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use zk_blocking::Wait;
 use zk_proto::{
     client::{Client, Error},
     recipes::{Candidate, ElectionLayout, LeaderLatch, LeadershipLoss, OnSuspend, Term},
@@ -16,7 +17,6 @@ use crate::{
     interrupt,
     note::note,
     options::Options,
-    runtime::Wait,
     session, text,
 };
 

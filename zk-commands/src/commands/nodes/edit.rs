@@ -11,6 +11,7 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
+use zk_blocking::Wait;
 use zk_proto::{client::Error, code::ErrorCode, path, record::Stat};
 
 use crate::{
@@ -20,7 +21,6 @@ use crate::{
     note::note,
     options::Options,
     output::json,
-    runtime::Wait,
     session::{self, Session},
 };
 

@@ -2,6 +2,7 @@
 
 use std::{cell::RefCell, io, thread};
 
+use zk_blocking::Wait;
 use zk_proto::{
     SessionId,
     client::Error,
@@ -11,7 +12,6 @@ use zk_proto::{
 use crate::{
     failure::{About, Exit, Failure, ReadError},
     note::note,
-    runtime::Wait,
     session::{self, Session},
 };
 

@@ -3,6 +3,7 @@
 //! ZooKeeper does not inherit ACLs, so all clients can read such a node if they know its path. A
 //! node is *private* if not all clients may read it.
 
+use zk_blocking::Wait;
 use zk_proto::{
     acl::Perms,
     client::{Error, ResponseFuture},
@@ -14,7 +15,6 @@ use zk_proto::{
 
 use crate::{
     options::Options,
-    runtime::Wait,
     session::Session,
     tree::acl_entries::{grants_anyone, open_if_empty},
 };

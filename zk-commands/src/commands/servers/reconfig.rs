@@ -1,13 +1,13 @@
 //! Changes the members of an ensemble: `reconfig`.
 
 use clap::Args;
+use zk_blocking::Wait;
 use zk_proto::{Zxid, code::OpCode};
 
 use super::server;
 use crate::{
     failure::{About, Failure, Needs},
     options::Options,
-    runtime::Wait,
     session,
 };
 

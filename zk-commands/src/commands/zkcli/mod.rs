@@ -12,6 +12,7 @@ use std::ffi::OsString;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Map, json};
+use zk_blocking::Wait;
 use zk_proto::{
     AuthInfo,
     code::{AddWatchMode, OpCode},
@@ -30,8 +31,7 @@ use crate::{
     input::node_path::NodePath,
     options::Options,
     output::{Output, json},
-    runtime::{CLOSE_TIMEOUT, Wait},
-    session::{self, Session},
+    session::{self, CLOSE_TIMEOUT, Session},
     tree::read_permission::ReadPermission,
 };
 

@@ -1,5 +1,6 @@
 //! Computes the size of each write's request, and checks it against the limits.
 
+use zk_blocking::Wait;
 use zk_proto::{Limits, client::Error, record::Acl, request::Op};
 
 use super::{
@@ -7,10 +8,7 @@ use super::{
     plan::{NodeWrite, WritePlan},
     trial,
 };
-use crate::{
-    failure::{Exit, Failure, ReadError},
-    runtime::Wait,
-};
+use crate::failure::{Exit, Failure, ReadError};
 
 /// The size of a `multi` with one `setData`, without path and data: the request header (8), the
 /// operation header (9), two lengths and the version (12), and the terminating header (9). It also

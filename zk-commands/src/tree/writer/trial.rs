@@ -7,6 +7,7 @@
 //! A trial changes no node and fires no watch, except on a Keeper without the fix ClickHouse#79247.
 //! It uses up a zxid, and some space in the transaction log for each operation.
 
+use zk_blocking::Wait;
 use zk_proto::{
     client::{Error, ResponseFuture},
     code::ErrorCode,
@@ -19,7 +20,6 @@ use super::failure_at;
 use crate::{
     failure::{Failure, ReadError},
     interrupt,
-    runtime::Wait,
     session::Session,
     tree::window::pipelined,
 };

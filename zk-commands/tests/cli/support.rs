@@ -12,6 +12,7 @@ use std::{
     process::{Child, ChildStderr, ChildStdin, ChildStdout, Command, ExitStatus, Output, Stdio},
     sync::LazyLock,
     thread,
+    time::{Duration, Instant},
 };
 
 use serde_json::Value;
@@ -187,6 +188,16 @@ fn connect_from_own_port(peer: SocketAddr) -> TcpStream {
 #[cfg(not(unix))]
 fn connect_from_own_port(peer: SocketAddr) -> TcpStream {
     TcpStream::connect(peer).unwrap()
+}
+
+/// Polls `condition` until it holds. Panics with `what` after 30 s.
+#[track_caller]
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    let start = Instant::now();
+    while !condition() {
+        assert!(start.elapsed() < Duration::from_secs(30), "timed out waiting until {what}");
+        thread::sleep(Duration::from_millis(5));
+    }
 }
 
 pub(crate) fn json_lines(lines: &str) -> Vec<Value> {

@@ -1,4 +1,4 @@
-//! `zk` on Keeper, and between ZooKeeper and Keeper.
+//! `zk` on Keeper, and between ZooKeeper and Keeper. `.ci/nightly keeper` runs these tests.
 
 use std::{
     io::{BufRead, BufReader, Write},
@@ -19,7 +19,8 @@ use zk_testing::{
         read_frame,
     },
 };
-use zk_tests::program::wait_until;
+
+use crate::support::wait_until;
 
 #[test]
 #[ignore = "needs a real Keeper"]
@@ -114,7 +115,7 @@ struct Zk(SocketAddr);
 
 impl Zk {
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_zk-under-test"));
+        let mut command = Command::new(crate::zk_binary());
         // Keeps the user's settings out.
         command.env_clear().env("HOME", env!("CARGO_TARGET_TMPDIR"));
         command.args(["-s", &self.0.to_string()]).args(line.split(' '));

@@ -23,6 +23,5 @@ pub(crate) use zk_testing::{
     server::{NodeInfo, Version},
     size::sized,
 };
-pub(crate) use zk_tests::program::wait_until;
 
 pub(crate) use crate::{exit, support::*, timeouts::*};

@@ -1,3 +1,0 @@
-//! The former name of [`zk_commands`].
-
-pub use zk_commands::*;
