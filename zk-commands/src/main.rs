@@ -33,6 +33,10 @@ use std::process::ExitCode;
 use crate::args::Cli;
 
 fn main() -> ExitCode {
+    #[cfg(target_os = "linux")]
+    if let Some(code) = child::parent_death::launch_if_asked() {
+        return code;
+    }
     let Cli { options, command } = match args::parse(std::env::args_os().collect()) {
         Ok(line) => line,
         Err(error) => return note::print_parse_error(&error),

@@ -65,6 +65,8 @@ A named pipe must get a writer within 10 s. upload, log and snapshot take only r
 
 Environment (an unknown name that looks like a security setting is an error):
   ZK_SERVERS                   as --servers
+  ZK_SESSION_TIMEOUT           as --session-timeout
+  ZK_REQUEST_TIMEOUT           as --timeout, for each reply
   ZK_BALANCED_SERVERS          as --balanced-servers
   ZK_DEFAULT_ACL               the default ACL, such as auth::cdrwa
   ZK_CONTAINER_ANCESTORS       as --container-ancestors: true or false
@@ -87,12 +89,13 @@ Environment (an unknown name that looks like a security setting is an error):
   ZK_TLS_KEY_STORE_PASSWORD    the key store's password
   ZK_TLS_TRUST_STORE_PASSWORD  the trust store's password
 With _FILE appended, a password's variable names a file that contains it. An option replaces its \
-variable, and both replace a property of --client-config.
+variable, and both replace a property of --client-config. But without -s, it is an error if \
+ZK_SERVERS differs from the zookeeper.connect of that option's file, or if neither names servers.
 
 Exit codes:
   0  success
   1  any other error
-  2  the command line is wrong, or one of its values is invalid
+  2  the command line is wrong, or lacks the option that confirms a change
   3  the node does not exist
   4  conflict: the node has another version, exists already, or has children
   5  permission denied, or the credentials were refused
@@ -111,7 +114,7 @@ Examples:
   zk set --version 3 /app/config -f new  exit code 4 if it has changed since
   zk watch -R /app                       print changes of a tree, line by line
   zk lock /locks/backup -- ./backup.sh   run a command on one machine at a time
-  zk export --acl /app > app.json && zk import /copy app.json
+  zk export /app > app.json && zk import /copy app.json
   zk mntr                                the metrics of every server
   zk doctor                              check every server and list problems";
 

@@ -9,11 +9,13 @@ use super::{
 };
 use crate::options::Options;
 
-/// Servers that have different numbers of nodes after the same transaction.
+/// What a comparison of the servers' trees has to report.
 #[derive(Debug)]
-pub(crate) struct Divergence {
-    pub(crate) zxid: Zxid,
-    pub(crate) node_counts: Vec<(Server, u64)>,
+pub(crate) enum Divergence {
+    /// These servers have different numbers of nodes after the same transaction.
+    Found { zxid: Zxid, node_counts: Vec<(Server, u64)> },
+    /// Not all servers were at rest after the same transaction, as while clients keep writing.
+    Unknown,
 }
 
 /// The tree of a server that is applying no transaction.
@@ -23,8 +25,7 @@ struct TreeAtRest<'a> {
     node_count: u64,
 }
 
-/// Compares the node counts of servers that are at rest at the same zxid. Finds nothing while
-/// clients keep writing.
+/// Compares the node counts of servers that are at rest at the same zxid.
 pub(crate) fn find_divergence(reports: &[ServerReport], options: &Options) -> Option<Divergence> {
     let comparable: Vec<_> = reports.iter().filter(|report| works(report) && report.status.is_some()).collect();
     // Keeper has system nodes that depend on its version and settings.
@@ -42,9 +43,12 @@ pub(crate) fn find_divergence(reports: &[ServerReport], options: &Options) -> Op
     let differs_from_another = |tree: &&TreeAtRest<'_>| {
         trees.iter().any(|other| other.zxid == tree.zxid && other.node_count != tree.node_count)
     };
-    let zxid = trees.iter().find(differs_from_another)?.zxid;
+    let Some(zxid) = trees.iter().find(differs_from_another).map(|tree| tree.zxid) else {
+        let are_all_compared = trees.len() == comparable.len() && trees.iter().all(|tree| tree.zxid == trees[0].zxid);
+        return (!are_all_compared).then_some(Divergence::Unknown);
+    };
     let at_zxid = trees.iter().filter(|tree| tree.zxid == zxid);
-    Some(Divergence { zxid, node_counts: at_zxid.map(|tree| (tree.server.clone(), tree.node_count)).collect() })
+    Some(Divergence::Found { zxid, node_counts: at_zxid.map(|tree| (tree.server.clone(), tree.node_count)).collect() })
 }
 
 /// Only Keeper's version begins with "v".

@@ -30,8 +30,8 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
     text.parse().map_err(|error: SettingsError| invalid(error.reason()))
 }
 
-/// Reads credentials, one per line. Skips empty lines and comments. Refuses a trailing space or
-/// tab, because it may or may not belong to the password.
+/// Reads credentials, one per line. Skips empty lines and comments. Refuses a final blank, and
+/// a `#` after a blank, because they may or may not belong to the password.
 fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
     let may_be_pipe = !path.is_file() && !file.is_terminal();
@@ -54,6 +54,9 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
         }
         if line.ends_with(b" ") || line.ends_with(b"\t") {
             return Err(invalid("the line ends with a blank: delete it, or use ZK_AUTH if the password ends with one"));
+        }
+        if line.windows(2).any(|pair| matches!(pair, [b' ' | b'\t', b'#'])) {
+            return Err(invalid("a comment needs a line of its own; use ZK_AUTH if the password has a blank before #"));
         }
         all.push(parse_auth(line).map_err(|error| invalid(error.reason()))?);
     }

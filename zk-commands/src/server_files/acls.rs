@@ -24,11 +24,16 @@ use crate::{
     text::and_others,
 };
 
-/// What the check does if a server of any version would lose an ACL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+/// What the check does if a server would lose an ACL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum LostAcls {
-    Warn,
+    /// Fail if a server of any version would
+    #[default]
     Fail,
+    /// Fail only if servers since 3.8.5 and 3.9.4 would, and warn otherwise
+    NewServers,
+    /// Only warn
+    Warn,
 }
 
 /// Follows a replay on two generations of servers.
@@ -88,8 +93,8 @@ impl AclCheck {
         }
     }
 
-    /// Fails if a current server would not start, or would not restore the ACL of each node of the
-    /// replayed `tree`. Warns if only an older server would fail so. `lost_acls` overrides both.
+    /// Fails or warns, as `lost_acls` says, if a server would not start, or would not restore the ACL
+    /// of each node of the replayed `tree`.
     ///
     /// `is_oldest` says that the files have no snapshot before this one.
     pub(super) fn finish(
@@ -97,13 +102,15 @@ impl AclCheck {
         snapshot: &Path,
         is_oldest: bool,
         tree: &Tree,
-        lost_acls: Option<LostAcls>,
+        lost_acls: LostAcls,
     ) -> Result<(), Failure> {
-        let (problem, default) = if let Some(problem) = self.problem_of_current_servers(tree) {
-            (problem, LostAcls::Fail)
+        let (problem, fails) = if let Some(problem) = self.problem_of_current_servers(tree) {
+            (problem, lost_acls != LostAcls::Warn)
         } else if let Some(node) = self.older.stopped_at.as_ref().or_else(|| self.older.node_with_wrong_acl(tree)) {
             let effect = "servers before 3.8.5 and 3.9.4 may not start, or may give it none or that of another node";
-            (format!("the snapshot lacks the ACL of {node}, so {effect}"), LostAcls::Warn)
+            let fails = lost_acls == LostAcls::Fail;
+            let hint = if fails { " (--lost-acls new-servers accepts that)" } else { "" };
+            (format!("the snapshot lacks the ACL of {node}, so {effect}{hint}"), fails)
         } else {
             return Ok(());
         };
@@ -112,7 +119,7 @@ impl AclCheck {
         } else {
             "remove this snapshot from a spare copy, so that servers use the one before, and check that copy"
         };
-        if lost_acls.unwrap_or(default) == LostAcls::Fail {
+        if fails {
             return Err(Failure::new(Exit::Other, problem).with_note(advice).about(snapshot.display()));
         }
         note(format_args!("zk: warning: {}: {problem}; {advice}", snapshot.display()));

@@ -24,9 +24,6 @@ pub(crate) fn with_two_sessions(
         };
         let second = second.on_side(second_side);
         let outcome = work(&mut session.output, &first, &second);
-        if outcome.is_ok() {
-            super::warn_of_options_in_chroot(&second.client);
-        }
         if other.is_some() {
             // If closing takes too long, the session expires on the server.
             _ = second.client.close().wait_timeout(CLOSE_TIMEOUT);

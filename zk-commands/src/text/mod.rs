@@ -28,6 +28,16 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// Like [`duration`], for a time that people count in different units, such as a node's age:
+/// `find -mtime 3` means days, and zkCli's `create -t 3` means milliseconds.
+pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, String> {
+    let time = duration(text)?;
+    if !text.ends_with(char::is_alphabetic) {
+        return Err(format!("the time needs a unit: {text}ms, {text}s, {text}m, {text}h or {text}d"));
+    }
+    Ok(time)
+}
+
 /// Parses a number of bytes: `1000`, `10k` or `4M`. `k` is 1024, and `M` is 1024 × 1024.
 pub(crate) fn size(text: &str) -> Result<usize, String> {
     const EXPECTED: &str = "expected a number of bytes such as 1000, 10k or 4M";

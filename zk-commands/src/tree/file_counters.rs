@@ -103,12 +103,6 @@ impl FileCounters {
         }
     }
 
-    /// Returns the number that the next sequential child of a node gets after the import, or 0 if
-    /// the node's counter is not tracked or not imported.
-    pub(super) fn final_value(&self, path: &str) -> u32 {
-        self.by_path.get(path).and_then(NodeCounter::final_value).unwrap_or(0)
-    }
-
     /// Returns the path of each skipped counter, and the number of steps that it still needs.
     pub(crate) fn skipped(&self) -> impl Iterator<Item = (&str, u64)> {
         let skipped = self.by_path.iter().filter(|(_, counter)| counter.misses(Goal::Required));

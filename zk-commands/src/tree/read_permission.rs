@@ -1,4 +1,4 @@
-//! Warns when a watch stays silent because the command may not read the watched node.
+//! Detects when a watch stays silent because the command may not read the watched node.
 //!
 //! A server accepts a watch on any path. But since 3.8.4 and 3.9.2, it withholds the
 //! events of nodes on which the client lacks `READ` (CVE-2024-23944). So `zk watch /secret` without
@@ -23,7 +23,7 @@ use super::{
     walk::{is_same_node_and_acl, walk_tree, walked_nodes},
 };
 use crate::{
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, Needs},
     interrupt,
     note::note,
     session::Session,
@@ -61,6 +61,15 @@ impl<'a> ReadPermission<'a> {
         Self { client, request_timeout: session.request_timeout, path, last_read: None, is_denied: false }
     }
 
+    /// Fails if the node is unreadable.
+    pub(crate) fn require(&mut self) -> Result<(), Failure> {
+        match interrupt::wait(self.test_read())? {
+            Err(Error::Server(ErrorCode::NoAuth)) => Err(Needs::READ.denial().about(self.path)),
+            // The watcher reports a lost connection or session, so this check need not.
+            Ok(()) | Err(_) => Ok(()),
+        }
+    }
+
     /// Prints a warning if the node has become unreadable. Fails only as [`interrupt::wait`] does.
     pub(crate) fn check(&mut self) -> Result<(), Failure> {
         match interrupt::wait(self.test_read())? {
@@ -77,10 +86,8 @@ impl<'a> ReadPermission<'a> {
         Ok(())
     }
 
-    /// Like [`check`](Self::check), for a recursive watch. If the tree is small, also warns of the
-    /// first unreadable descendant.
-    pub(crate) fn check_tree(&mut self, session: &Session) -> Result<(), Failure> {
-        self.check()?;
+    /// For a recursive watch: if the tree is small, warns of the first unreadable descendant.
+    pub(crate) fn check_descendants(&self, session: &Session) -> Result<(), Failure> {
         if !self.is_tree_small()? {
             return Ok(());
         }

@@ -87,12 +87,13 @@ fn a_missing_permission_is_named_with_the_node_that_must_grant_it() {
             ("set /a x", "", "WRITE on this node"),
             ("set --create /a x", "", "WRITE on this node"),
             ("set --create /a/b x", "", "CREATE on its parent"),
-            ("create -p /a/b/c", "", "CREATE on its parent"),
+            ("create -p /a/b/c", "", "CREATE on its nearest existing ancestor"),
             ("rm /a/child", "", "DELETE on its parent"),
             ("rm -r /a/child", "", "DELETE on its parent"),
             ("acl set /a world:anyone:ra", "", "ADMIN on this node"),
             ("acl set /hidden world:anyone:ra", "", "ADMIN on this node"),
             ("acl set --dry-run /a world:anyone:ra", "", "ADMIN on this node"),
+            ("acl add /a world:anyone:w", "", "ADMIN on this node"),
             ("multi", "check /a\ndelete /a/child", "DELETE on its parent"),
             ("import /a/b", r#"[{"path":"/"}]"#, "CREATE on this node"),
             ("mv /a/child /a/b", "", "CREATE and DELETE on this node"),
@@ -285,7 +286,7 @@ fn an_unsupported_operation_gets_its_own_advice() {
             ("whoami", "needs ZooKeeper 3.7"),
             ("watch -R /", "the client refuses recursive watches"),
             ("create --container /a", "containers need"),
-            ("create --ttl 5000 /a", "`extendedTypesEnabled`"),
+            ("create --ttl 5s /a", "`extendedTypesEnabled`"),
             ("reconfig --leave 1", "needs an ensemble"),
         ] {
             let outcome = zk.run(line);

@@ -95,7 +95,7 @@ fn a_node_is_not_emptied_by_a_pipe_from_a_failed_program() {
     // `false` stands for a program that fails before it prints the data. `zk` sees only empty
     // input.
     for line in ["false | zk set /a -", "false | zk set /a -f /dev/stdin", "zk set /a -f <(false)"] {
-        zk.run_in_bash(line).fails(exit::ERROR, &[": it was empty, so the node was not changed"]);
+        zk.run_in_bash(line).fails(exit::ERROR, &[": it was empty, so nothing was changed"]);
     }
 
     assert_eq!(zk.ok("get /a"), "keep");

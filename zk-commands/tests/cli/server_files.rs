@@ -219,12 +219,14 @@ fn snapshot_rebuilds_the_tree_at_any_transaction() {
 #[test]
 fn an_exported_snapshot_is_imported_with_its_access_control_lists() {
     let (server, zk) = in_memory();
-    // An import cannot restore data versions, and the export notes that. Without `--counters`, it
-    // also warns that two parents would reuse the numbers of sequential children.
-    let tree = run_offline(&["snapshot", &fixture_dir(NEW), "--export", "--counters"]).ok_with_version_note();
-    assert!(run_offline(&["snapshot", &fixture_dir(NEW), "--export"]).stderr.starts_with("zk: 2 counters are lost"));
+    // An import cannot restore data versions, and the export notes that.
+    let tree = run_offline(&["snapshot", &fixture_dir(NEW), "--export"]).ok_with_version_note();
+    assert!(tree.contains("\"counter\""));
+    assert!(
+        !run_offline(&["snapshot", &fixture_dir(NEW), "--export", "--no-counters"]).stdout_text().contains("counter")
+    );
 
-    let outcome = zk.run_with_stdin("import --acl --overwrite /", tree);
+    let outcome = zk.run_with_stdin("import --overwrite --no-preserve-root /", tree);
 
     assert_eq!(outcome.code, Some(0), "{outcome}");
     assert_eq!(server.node("/config/m").unwrap().data.as_deref(), Some(&b"n"[..]));

@@ -111,7 +111,7 @@ impl Zk {
     /// Sets an ACL that the caller lacks the permission to undo, and checks that `zk` warns of it.
     #[track_caller]
     pub(crate) fn set_irreversible_acl(&self, path: &str, acl: &str) {
-        self.run(&format!("acl set {path} {acl}")).warns(&["need to undo it"]);
+        self.run(&format!("acl set --yes {path} {acl}")).warns(&["need to undo it"]);
     }
 
     /// Runs a command line with `--json`, and returns the values that it prints.
@@ -242,14 +242,6 @@ impl Outcome {
         let has_only_the_note =
             self.stderr.contains("does not restore the data version") && self.stderr.lines().count() == 1;
         assert!(self.code == Some(0) && has_only_the_note, "{self}");
-        String::from_utf8(self.stdout).unwrap()
-    }
-
-    /// As [`ok`](Self::ok), but allows one warning: that an imported ACL locks the caller out.
-    #[track_caller]
-    pub(crate) fn ok_but_for_lockout(self) -> String {
-        let has_only_the_warning = self.stderr.contains("need to undo it") && self.stderr.lines().count() == 1;
-        assert!(self.code == Some(0) && (has_only_the_warning || self.stderr.is_empty()), "{self}");
         String::from_utf8(self.stdout).unwrap()
     }
 

@@ -54,7 +54,7 @@ fails 4 zk diff /before /config
 prints $'/before/db\n/before/new' zk rm -n /before/db /before/new
 zk mirror /config /before
 zk diff /config /before
-zk export --acl /config >"$work/config.json"
+zk export /config >"$work/config.json"
 zk import /restored "$work/config.json"
 zk diff /config /restored
 printf '/restored/db\n/restored/new\n/restored/none\n' | zk rm -f -

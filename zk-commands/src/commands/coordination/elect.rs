@@ -7,9 +7,10 @@ use zk_blocking::Wait;
 use zk_proto::{
     client::{Client, Error},
     recipes::{Candidate, ElectionLayout, LeaderLatch, LeadershipLoss, OnSuspend, Term},
+    session::State,
 };
 
-use super::lock::{RUN_DETAILS, RUN_HELP, in_session};
+use super::lock::{RUN_DETAILS, RUN_HELP, in_session, refuse_open_path};
 use crate::{
     child::{self, CommandOutcome, GuardedCommand, HeldNode},
     failure::{About, Exit, Failure, Needs},
@@ -76,7 +77,7 @@ enum Suspend {
 }
 
 impl Elect {
-    pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
+    pub(crate) fn run(mut self, options: &Options) -> Result<(), Failure> {
         let layout = match self.layout {
             Layout::CuratorLatch => ElectionLayout::Curator,
             Layout::CuratorSelector => ElectionLayout::CuratorSelector,
@@ -88,7 +89,11 @@ impl Elect {
             Suspend::Expired => OnSuspend::UntilExpired,
         };
         in_session(options, |session| {
-            self.guarded_command.add_grace_to_validity_margin(&session.client, &self.path);
+            // A leader that waits for the expiry is not stopped in time anyway.
+            if self.on_suspend != Suspend::Expired {
+                self.guarded_command.fit_grace_to_session(options, &session.client)?;
+            }
+            refuse_open_path(session, options, &self.path)?;
             let latch = LeaderLatch::new(&session.client, &self.path).about(&self.path)?;
             let id = self.id.as_deref().unwrap_or_default();
             let candidacy = latch.layout(layout).on_suspend(on_suspend).data(id.as_bytes()).campaign();
@@ -110,7 +115,7 @@ impl Elect {
         client: &Client,
         candidacy: &Candidate,
     ) -> Result<CommandOutcome, Failure> {
-        let term = self.wait_for_term(candidacy)?;
+        let term = self.wait_for_term(client, candidacy)?;
         let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
         let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
         let outcome = self.guarded_command.run_until_lost(options, client, &held_node, term_ended)?;
@@ -131,14 +136,20 @@ impl Elect {
         self.again && !was_interrupted && matches!(outcome, CommandOutcome::Exited(0) | CommandOutcome::Lost(_))
     }
 
-    fn wait_for_term(&self, candidacy: &Candidate) -> Result<Term, Failure> {
+    fn wait_for_term(&self, client: &Client, candidacy: &Candidate) -> Result<Term, Failure> {
         let gained = match self.wait {
             // In `zk shell`, Ctrl-C ends this wait, which could otherwise last forever.
             None => interrupt::wait(candidacy.gained())?,
             Some(limit) => candidacy.gained().wait_timeout(limit).unwrap_or_else(|elapsed| Err(Error::from(elapsed))),
         };
         match gained {
-            Err(Error::TimedOut { .. }) => Err(Failure::new(Exit::NotInTime, "not elected in time").about(&self.path)),
+            Err(Error::TimedOut { .. }) if matches!(client.state(), State::Connected { .. }) => {
+                Err(Failure::new(Exit::NotInTime, "not elected in time").about(&self.path))
+            }
+            // A script must not conclude that another candidate leads.
+            Err(Error::TimedOut { .. }) => {
+                Err(Failure::new(Exit::Connection, "no connection, so it is unknown who leads").about(&self.path))
+            }
             gained => gained.map_err(|error| Needs::CONTEND.explain(error)).about(&self.path),
         }
     }

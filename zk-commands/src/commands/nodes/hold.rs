@@ -57,7 +57,6 @@ pub(crate) fn keep_session_open(
 ) -> Result<(), Failure> {
     // Keep the node even if the reader of standard output has gone.
     session.output.flush().or_else(Failure::ignore_closed_pipe)?;
-    session::warn_of_options_in_chroot(&session.client);
     let is_in_shell = session::is_shared();
     if is_in_shell {
         if SHELL_NODE.with_borrow(Option::is_none) {

@@ -117,7 +117,7 @@ fn about(word: Word) -> &'static str {
 
 impl Admin {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
-        let connect: ConnectString = options.servers().parse().map_err(|error| Failure::from(Error::from(error)))?;
+        let connect: ConnectString = options.servers()?.parse().map_err(|error| Failure::from(Error::from(error)))?;
         let servers: Vec<&Server> = connect.servers.iter().collect();
         let tls = match servers.iter().find(|server| server.security == Security::Tls) {
             Some(server) => Some(required_tls(options, server)?),

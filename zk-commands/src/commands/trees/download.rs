@@ -39,9 +39,9 @@ use crate::{
 /// the others are written. So is the second of two nodes whose names are the same to the disk, as
 /// when it ignores case. "zk upload" does the reverse.
 ///
-/// If a node is not world-readable, its new file or directory is accessible only to the current
-/// user. A replaced file keeps its owner, its group and its permissions. On Windows, all files get
-/// the permissions of their directory instead.
+/// A replaced file keeps its owner, its group and its permissions. If a node is not world-readable,
+/// its new file or directory is accessible only to the current user, and a replaced file only to its
+/// owner and group. On Windows, all files get the permissions of their directory instead.
 #[derive(Args, Debug)]
 pub(crate) struct Download {
     /// The root of the tree
@@ -210,7 +210,7 @@ impl Download {
     /// its owner and permissions.
     fn write_file(&self, file: &Path, contents: FileContents<'_>) -> Result<(), Failure> {
         let written = match fs::symlink_metadata(file) {
-            Ok(existing) if self.overwrite && existing.is_file() => replace_file(file, &existing, contents.data),
+            Ok(existing) if self.overwrite && existing.is_file() => replace_file(file, &existing, contents),
             _ => create_file(file, contents),
         };
         written.map_err(|error| file_failure(error, file))
@@ -228,7 +228,7 @@ fn print_notes(ephemeral: u64, private: u64) {
     }
     if private > 0 {
         let access = if cfg!(unix) {
-            "their new files are only for this user, replaced files keep their permissions"
+            "their new files are only for this user, replaced files only for their owner and group"
         } else {
             "their files are not, because on Windows they get the permissions of their directory"
         };
@@ -244,13 +244,16 @@ fn create_file(file: &Path, contents: FileContents<'_>) -> io::Result<()> {
 }
 
 /// Writes a temporary file with the old file's metadata, and renames it over the old file.
-fn replace_file(file: &Path, existing: &fs::Metadata, data: &[u8]) -> io::Result<()> {
+fn replace_file(file: &Path, existing: &fs::Metadata, contents: FileContents<'_>) -> io::Result<()> {
     let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
     let mut new = platform::private_file(&temporary)?;
-    let written = new.write_all(data).and_then(|()| platform::copy_owner(existing, &new));
+    let written = platform::copy_owner(existing, &new);
     #[cfg(target_os = "linux")]
     let written = written.and_then(|()| platform::copy_acl(file, &new));
-    let written = written.and_then(|()| new.set_permissions(existing.permissions()));
+    let permissions = existing.permissions();
+    let permissions = if contents.is_private { platform::without_others(permissions) } else { permissions };
+    // The data comes last, because the old file's POSIX ACL may let other users read.
+    let written = written.and_then(|()| new.set_permissions(permissions)).and_then(|()| new.write_all(contents.data));
     drop(new);
     written.and_then(|()| fs::rename(&temporary, file)).inspect_err(|_| _ = fs::remove_file(&temporary))
 }

@@ -20,9 +20,8 @@ use super::list::long_line;
 use crate::{
     failure::Failure,
     input::node_path::{self, NodePath},
-    note::note,
     options::Options,
-    output::{self, json},
+    output::json,
     session, text,
     tree::{
         acl_entries::{self, open_if_empty},
@@ -76,14 +75,13 @@ pub(crate) struct Find {
     #[arg(long, value_name = "HEX", value_parser = hexadecimal)]
     bytes: Option<SearchedBytes>,
 
-    /// The data was set within this time: 10m, 2h, 30d. A number without a unit means seconds
-    #[arg(long, value_name = "TIME", value_parser = age)]
-    newer: Option<Age>,
+    /// The data was set within this time: 10m, 2h, 30d
+    #[arg(long, value_name = "TIME", value_parser = text::duration_with_unit)]
+    newer: Option<Duration>,
 
-    /// The data was not set within this time. A number without a unit means seconds, not days, and
-    /// causes a warning
-    #[arg(long, value_name = "TIME", value_parser = age)]
-    older: Option<Age>,
+    /// The data was not set within this time
+    #[arg(long, value_name = "TIME", value_parser = text::duration_with_unit)]
+    older: Option<Duration>,
 
     /// The data is larger than this: 1000, 10k
     #[arg(long, value_name = "BYTES", value_parser = text::size)]
@@ -123,19 +121,6 @@ pub(crate) struct Find {
 #[derive(Clone, Debug)]
 struct SearchedBytes(Vec<u8>);
 
-/// The value of `--newer` or `--older`.
-#[derive(Clone, Debug)]
-struct Age {
-    duration: Duration,
-    /// The value as it was typed, if it has no unit.
-    bare_number: Option<String>,
-}
-
-fn age(text: &str) -> Result<Age, String> {
-    let has_unit = text.ends_with(char::is_alphabetic);
-    Ok(Age { duration: text::duration(text)?, bare_number: (!has_unit).then(|| text.to_owned()) })
-}
-
 fn pattern(text: &str) -> Result<Pattern, String> {
     Pattern::new(text).map_err(|error| error.to_string())
 }
@@ -159,7 +144,6 @@ impl Find {
         // A comma in `--acl` may separate two entries, or be part of an id such as `CN=app,O=Lab`.
         // So the parser returns one ACL for each interpretation.
         let searched_acls = self.acl.as_deref().map(acl_entries::parse_searched).transpose()?;
-        self.warn_of_missing_units();
         session::run(options, |session| {
             let mut progress = Progress::of_printing_walk("looking", session, &self.path);
             let walk = walk_tree(&session.client, session, &self.path)?;
@@ -181,17 +165,6 @@ impl Find {
             }
             Ok(())
         })
-    }
-
-    /// Warns of an age without a unit, which `find -mtime` would take for days.
-    fn warn_of_missing_units(&self) {
-        for (option, age) in [("--newer", &self.newer), ("--older", &self.older)] {
-            let Some(Age { bare_number: Some(number), .. }) = age else { continue };
-            output::end_line_before_note();
-            note(format_args!(
-                "zk: warning: {option} {number} means {number} seconds: write {number}d for days, or {number}s"
-            ));
-        }
     }
 
     /// Reads only those parts of the nodes that the conditions need, because data may be large.
@@ -233,8 +206,8 @@ impl Find {
     fn matches_age(&self, stat: &Stat, unix_now: Duration) -> bool {
         let modified = Duration::from_millis(u64::try_from(stat.mtime).unwrap_or_default());
         let age = unix_now.saturating_sub(modified);
-        let is_too_old = self.newer.as_ref().is_some_and(|limit| age > limit.duration);
-        let is_too_new = self.older.as_ref().is_some_and(|limit| age <= limit.duration);
+        let is_too_old = self.newer.is_some_and(|limit| age > limit);
+        let is_too_new = self.older.is_some_and(|limit| age <= limit);
         !is_too_old && !is_too_new
     }
 

@@ -19,8 +19,9 @@ Without options, prints the current size and the limits.
 Servers log a warning when a soft limit is exceeded. A request that would exceed a hard limit fails, \
 on servers since 3.7 with enforceQuota=true.
 
-The limits are stored below /zookeeper/quota, in nodes with the default ACL. The command warns if \
-/zookeeper/quota is protected, but all clients may change the limits that it has written.";
+The limits are stored below /zookeeper/quota, in nodes with the default ACL. If /zookeeper/quota is \
+protected, a new quota needs a default ACL (ZK_DEFAULT_ACL), because all clients could change it \
+otherwise.";
 
 /// Print or set the limits on the number of nodes and bytes in a tree
 #[derive(Args, Debug)]
@@ -73,11 +74,7 @@ impl Quota {
             if sets_nothing {
                 return self.print(session, &quota);
             }
-            self.set(session, &quota, wanted)?;
-            if let Some(warning) = quota.open_limits_warning() {
-                session.output.warn(warning);
-            }
-            Ok(())
+            self.set(session, options, &quota, wanted)
         })
     }
 
@@ -100,11 +97,18 @@ impl Quota {
     }
 
     /// Creates the quota, or updates those of its limits that the command line specifies.
-    fn set(&self, session: &Session, quota: &QuotaNodes<'_>, wanted: StatsTrack) -> Result<(), Failure> {
+    fn set(
+        &self,
+        session: &Session,
+        options: &Options,
+        quota: &QuotaNodes<'_>,
+        wanted: StatsTrack,
+    ) -> Result<(), Failure> {
         if session.read(session.client.exists(&self.path)).about(&self.path)?.is_none() {
             return Err(Failure::new(Exit::NoNode, ErrorCode::NoNode).about(&self.path));
         }
         let Some((current, version)) = quota.limits()? else {
+            quota.refuse_open_limits(options).about(&self.path)?;
             // The nodes that store the quota get the client's default ACL.
             return quota.create(wanted, None);
         };

@@ -158,10 +158,9 @@ impl Line {
         let added = session.client.add_watch(path, mode).timeout(session.request_timeout).wait();
         watches.add(path, kind, added.of_operation(OpCode::AddWatch).about(path)?);
         let mut permission = ReadPermission::new(session, path);
+        permission.check()?;
         if kind == WatchKind::Recursive {
-            permission.check_tree(session)?;
-        } else {
-            permission.check()?;
+            permission.check_descendants(session)?;
         }
         Ok(())
     }

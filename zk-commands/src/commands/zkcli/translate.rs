@@ -17,9 +17,11 @@ impl Line {
         Ok(Some(match self.name {
             "create" => {
                 // The arguments are PATH [DATA] [ACL].
-                let options = [("s", "-s"), ("e", "-e"), ("c", "-c"), ("t", "--ttl=")];
+                let options = [("s", "-s"), ("e", "-e"), ("c", "-c")];
+                let ttl = self.option_value("t").map(|milliseconds| format!("--ttl={milliseconds}ms"));
                 let acl = self.arguments.get(2).map(|_| without_empty_entries(&self.argument_text(2))).transpose()?;
-                let mut words = self.zk_command("create", &options, acl.map(|acl| format!("--acl={acl}")));
+                let mut words =
+                    self.zk_command("create", &options, ttl.into_iter().chain(acl.map(|acl| format!("--acl={acl}"))));
                 words.extend(self.arguments.get(1).cloned());
                 words
             }

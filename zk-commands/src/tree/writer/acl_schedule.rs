@@ -25,7 +25,7 @@ use super::{
     check::ChangesByParent,
     failure_at,
     grants::Grants,
-    new_acl::lockout_warning,
+    new_acl::risk_of_lockout,
     plan::WritePlan,
 };
 use crate::{
@@ -47,8 +47,10 @@ pub(super) struct AclSchedule {
     pub(super) after: Vec<SetAcl>,
     /// The number of nodes that have a temporary entry during the other writes.
     pub(super) temporary_entries: usize,
-    /// Set if a final ACL from the source does not give the command `ADMIN`.
-    pub(super) lockout_warning: Option<String>,
+    /// Describes how the final ACLs open existing nodes, or lock the command out of them.
+    pub(super) risks: Vec<String>,
+    /// Set if an ACL from the source gives `ADMIN` on a new node only to other clients.
+    pub(super) lockout_of_new_nodes: Option<String>,
 }
 
 impl WritePlan<'_> {
@@ -63,8 +65,13 @@ impl WritePlan<'_> {
     ) -> Result<AclSchedule, Failure> {
         let (updates, grants) = self.checked_acl_updates(parents, denied)?;
 
-        let lockout_warning = self.risk_of_lockout(&grants, &updates);
-        let mut schedule = AclSchedule { lockout_warning, ..AclSchedule::default() };
+        let final_acls = updates.iter().map(|update| (&*update.final_request.path, &*update.final_request.acl));
+        let risks = [self.risk_of_opening(&updates), self.risk_of_lockout(&grants, final_acls)];
+        let mut schedule = AclSchedule {
+            risks: risks.into_iter().flatten().collect(),
+            lockout_of_new_nodes: self.risk_of_lockout(&grants, self.new_nodes_with_admin()),
+            ..AclSchedule::default()
+        };
         self.schedule_new_nodes(&mut schedule, &grants, parents)?;
         for update in updates {
             // `WRITE` to replace the node's data, `CREATE` and `DELETE` for its children.
@@ -85,16 +92,24 @@ impl WritePlan<'_> {
         Ok(schedule)
     }
 
-    /// Returns the warning of `zk acl set` for the first node that gets an ACL from the source
-    /// under which the command lacks `ADMIN`.
-    fn risk_of_lockout(&self, grants: &Grants, updates: &[AclUpdate]) -> Option<String> {
-        let new_nodes = self.writes.iter().filter(|write| write.is_create() && write.has_source_acl);
-        let of_new_nodes = new_nodes.filter_map(|write| Some((&*write.path, write.acl.as_deref()?)));
-        let of_existing_nodes = updates.iter().map(|update| (&*update.final_request.path, &*update.final_request.acl));
-        let mut locked = of_existing_nodes.chain(of_new_nodes).filter(|(_, acl)| !grants.allows(acl, Perms::ADMIN));
+    /// Describes the risk if the command lacks `ADMIN` under one of these final ACLs.
+    fn risk_of_lockout<'n>(
+        &self,
+        grants: &Grants,
+        nodes: impl Iterator<Item = (&'n str, &'n [Acl])>,
+    ) -> Option<String> {
+        let mut locked = nodes.filter(|(_, acl)| !grants.allows(acl, Perms::ADMIN));
         let (path, acl) = locked.next()?;
         let path = self.session.client.root().to_client(path).unwrap_or(path);
-        Some(lockout_warning(grants, path, acl)? + &and_others(locked.count()))
+        Some(risk_of_lockout(grants, path, acl)? + &and_others(locked.count()))
+    }
+
+    /// Returns the new nodes whose ACLs come from the source, and give `ADMIN` to some client. Any
+    /// other ACL, such as `world:anyone:r`, is meant to be final.
+    fn new_nodes_with_admin(&self) -> impl Iterator<Item = (&str, &[Acl])> {
+        let new_nodes = self.writes.iter().filter(|write| write.is_create() && write.has_source_acl);
+        let with_acls = new_nodes.filter_map(|write| Some((&*write.path, write.acl.as_deref()?)));
+        with_acls.filter(|(_, acl)| acl.iter().any(|entry| entry.perms.contains(Perms::ADMIN)))
     }
 
     /// Finds the new nodes whose final ACLs would forbid the plan's writes below them. Each is

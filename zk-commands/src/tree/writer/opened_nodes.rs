@@ -1,9 +1,10 @@
-//! Collects the nodes that a change of ACLs would open, for a warning.
+//! Collects the nodes that a change of ACLs would open, which needs confirmation.
 //!
 //! A change *opens* a node if it gives all clients (`world:anyone`) a permission that they lack
-//! now. For example, replacing `world:anyone:r` by `world:anyone:rw` opens the node.
+//! now. For example, replacing `world:anyone:r` by `world:anyone:rw` opens the node. A node whose
+//! ACL all clients may change, such as the container of a recipe, is open already.
 
-use zk_proto::record::Acl;
+use zk_proto::{acl::Perms, record::Acl};
 
 use crate::{
     text::and_others,
@@ -20,7 +21,8 @@ pub(super) struct OpenedNodes {
 impl OpenedNodes {
     /// Counts the node if replacing `old_acl` by `new_acl` opens it.
     pub(super) fn add_if_opened(&mut self, path: &str, old_acl: &[Acl], new_acl: &[Acl]) {
-        if new_acl.iter().any(|entry| has_scheme(entry, "world") && !grants_anyone(old_acl, entry.perms)) {
+        let grants_more = |entry: &Acl| has_scheme(entry, "world") && !grants_anyone(old_acl, entry.perms);
+        if !grants_anyone(old_acl, Perms::ADMIN) && new_acl.iter().any(grants_more) {
             self.first_path.get_or_insert_with(|| path.to_owned());
             self.count += 1;
         }
@@ -28,7 +30,7 @@ impl OpenedNodes {
 
     /// Returns a message that names the first node and counts the others. `None` if no node is
     /// opened.
-    pub(super) fn into_warning(self) -> Option<String> {
+    pub(super) fn into_risk(self) -> Option<String> {
         let path = self.first_path?;
         let others = and_others(self.count - 1);
         Some(format!("{path} is protected, but its new ACL grants more to all clients{others}"))

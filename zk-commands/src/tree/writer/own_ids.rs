@@ -5,7 +5,8 @@
 //!
 //! Servers ignore the id of an `auth` entry. So `auth:bob:secret:w`, which zkCli's users often
 //! write, applies to every identity of the caller, whether Bob is among them or not. An edit applies
-//! it only to the identity that it names. Other commands send it as it is, and warn.
+//! it only to the identity that it names. Other commands refuse it in their arguments unless it
+//! names their only identity.
 
 use std::collections::BTreeMap;
 
@@ -50,14 +51,22 @@ pub(crate) fn expand_auth(
     })
 }
 
-/// Checks the names in `acl`, or in the default ACL if `acl` is empty. See [`AuthNames`].
+/// Checks the names in the `auth` entries of a command's arguments, or in the default ACL if `acl`
+/// is empty.
 pub(crate) fn check_auth_names(options: &Options, acl: &[Acl]) -> Result<(), Failure> {
     let names = AuthNames::new(options)?;
     if acl.is_empty() {
         names.warn_if_ignored(&options.default_acl()?.unwrap_or_default());
         return Ok(());
     }
-    names.check(acl)
+    if names.may_be_ignored(acl) {
+        return Err(name_refusal());
+    }
+    Ok(())
+}
+
+fn name_refusal() -> Failure {
+    Failure::usage(format_args!("{NAME_IS_IGNORED}: {ADVICE}")).with_note(UNCHANGED)
 }
 
 /// Checks the names in `auth` entries that the server will expand. Sends no request.
@@ -74,21 +83,26 @@ impl AuthNames {
         Ok(Self { sole_identity: if has_others || passwords.len() > 1 { None } else { passwords.pop() } })
     }
 
-    /// Refuses different permissions for different users, and otherwise only warns.
+    /// Checks an ACL from a file. Refuses different permissions for different users, and otherwise
+    /// only warns.
     pub(super) fn check(&self, acl: &[Acl]) -> Result<(), Failure> {
         if tells_users_apart(acl) {
-            return Err(Failure::usage(format_args!("{NAME_IS_IGNORED}: {ADVICE}")).with_note(UNCHANGED));
+            return Err(name_refusal());
         }
         self.warn_if_ignored(acl);
         Ok(())
     }
 
-    /// Warns if an entry may apply to another identity than it names. The default ACL gets only this
-    /// check, because services share that setting with `zk`.
+    /// The default ACL gets only this check, because services share that setting with `zk`.
     pub(super) fn warn_if_ignored(&self, acl: &[Acl]) {
-        if acl.iter().filter_map(auth_name).any(|name| named_ids(name, self.sole_identity.as_slice()).is_empty()) {
+        if self.may_be_ignored(acl) {
             warn_once(format_args!("{NAME_IS_IGNORED}: {ADVICE}"));
         }
+    }
+
+    /// Returns whether an entry may apply to another identity than it names.
+    fn may_be_ignored(&self, acl: &[Acl]) -> bool {
+        acl.iter().filter_map(auth_name).any(|name| named_ids(name, self.sole_identity.as_slice()).is_empty())
     }
 }
 

@@ -121,15 +121,18 @@ fn dead_workers_are_reaped_and_surviving_workers_cause_a_warning() {
 }
 
 #[test]
-fn a_grace_period_that_outlasts_the_session_gets_a_warning() {
+fn a_grace_period_that_outlasts_the_session_is_refused() {
     let (_server, zk) = in_memory();
     // `zk` reports a loss early enough for the grace period to end before the session can expire.
     // It sets aside at most a quarter of the session timeout for that, here 2 s.
     for command in ["lock", "elect"] {
-        let outcome = zk.run(&format!("--session-timeout 8s {command} /a --grace 3s -- true"));
-        outcome.warns(&["--grace 3s is too long for the session timeout of 8s", "less than 2s"]);
+        let outcome = zk.run(&format!("--session-timeout 8s {command} /a --grace 3s -- echo ran"));
+        outcome.fails(exit::ZK_FAILED, &["--grace 3s needs a --session-timeout above 12s", "granted 8s"]);
     }
     zk.ok("--session-timeout 8s lock /a --grace 1s -- true");
+    zk.ok("--session-timeout 13s lock /a --grace 3s -- true");
+    // The default shrinks with the timeout.
+    zk.ok("--session-timeout 4s lock /a -- true");
     // With `--on-loss warn`, `zk` does not stop the command on a loss, so no limit applies.
     zk.ok("--session-timeout 8s lock /a --grace 3s --on-loss warn -- true");
 }

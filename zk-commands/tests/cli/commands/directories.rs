@@ -36,7 +36,8 @@ fn upload_and_download_round_trip() {
         let source = folder_with_files("conf", &[&FILES[..], &[(".git/config", b"secret")]].concat());
         let target = empty_folder("conf-again").join("new");
 
-        zk.run(&format!("upload -p {} /configs/a", source.display())).warns(&["1 hidden names were left out"]);
+        zk.run(&format!("upload -p {} /configs/a", source.display())).fails(exit::USAGE, &[".git: ", "--no-hidden"]);
+        zk.ok(&format!("upload -p --no-hidden {} /configs/a", source.display()));
         let _owner = zk.hold_ephemeral("/configs/a/member");
         zk.run(&format!("download /configs/a {}", target.display())).warns(&["1 ephemeral nodes were left out"]);
 
@@ -135,7 +136,7 @@ fn an_upload_follows_links_within_its_directory_and_other_links_on_request() {
     // Kubernetes mounts the files of a ConfigMap as such links.
     let source = folder_with_files("mounted", &[("..data/a", b"1")]);
     symlink("..data/a", source.join("a")).unwrap();
-    zk.run(&format!("upload {} /t", source.display())).warns(&["hidden"]);
+    zk.ok(&format!("upload --no-hidden {} /t", source.display()));
     symlink(&outside, source.join("key")).unwrap();
     zk.ok(&format!("upload -L --hidden {} /u", source.display()));
     assert_eq!([zk.ok("get /t/a"), zk.ok("get /u/..data/a"), zk.ok("get /u/key")], ["1", "1", "secret"]);
@@ -218,9 +219,8 @@ fn a_protected_tree_stays_protected_after_download_and_upload() {
         assert_eq!([&target, &target.join("password")].map(|file| fs::metadata(file).unwrap().mode() & 0o77), [0, 0]);
         // A new node gets the ACL of its nearest existing ancestor within the upload's target.
         assert_eq!(zk.ok(&format!("{bob} acl get /conf/keys/new")), zk.ok(&format!("{bob} acl get /conf")));
-        // Here `/conf` is above the target, so the new nodes get the open ACL, and `zk` warns of
-        // that.
-        zk.run(&format!("{bob} upload {} /conf/other", target.display())).warns(&["/conf is protected"]);
+        // Here `/conf` is above the target, so the new nodes would be open.
+        zk.run(&format!("{bob} upload {} /conf/other", target.display())).fails(exit::USAGE, &["/conf is private"]);
     });
 }
 
@@ -284,9 +284,12 @@ fn an_upload_with_parents_creates_a_missing_chroot() {
         upload("-p").ok();
 
         assert_eq!([zk.ok("get /new/app"), zk.ok("get /new/app/a")], ["top", "1"]);
-        // An existing chroot is no conflict, and keeps its data.
+        // An existing chroot with the same data is no conflict.
         zk.ok("rm /new/app/a");
-        upload("-p").warns(&["the root keeps its data"]);
+        upload("-p").ok();
+        // Only an upload to `/` creates a chroot.
+        let mistyped = Zk::on(format!("{}/new/ap", zk.servers()));
+        mistyped.run(&format!("upload -p {} /a", folder.display())).fails(exit::NO_NODE, &["zk create -p /"]);
     });
 }
 

@@ -36,7 +36,7 @@ fn an_ephemeral_node_lives_until_standard_input_ends() {
 fn a_signal_deletes_the_node_at_once() {
     for (name, number) in [("INT", SIGINT), ("TERM", SIGTERM)] {
         on_each_server("interrupt", |zk| {
-            let mut holder = zk.start("create -e -s /a-");
+            let mut holder = zk.start("create -e --sequential /a-");
             assert_eq!(holder.stdout_line(), "/a-0000000000");
             holder.stderr_line();
 
@@ -72,15 +72,12 @@ fn in_the_background_the_node_stays_until_the_command_is_ended() {
     let (server, zk) = in_memory();
     // Shells, systemd and cron give background commands an input that is empty, closed, or a
     // regular file. `$0` is `/etc/passwd` below, but any regular file would do.
-    for input in ["< /dev/null", "<&-", "< $0"] {
+    for input in ["< /dev/null", "<&-", "--allow-empty < $0"] {
         let script = format!("'{}' create -e /a {input}", crate::zk_binary());
         let mut command = isolated_command("sh");
         command.args(["-c", &format!("exec {script}"), "/etc/passwd"]).env("ZK_SERVERS", server.connect_string());
         let mut holder = Running::of(command);
         assert_eq!(holder.stdout_line(), "/a", "{input}");
-        if input == "< $0" {
-            assert!(holder.stderr_line().contains("the file on standard input was not read"));
-        }
         assert_eq!(holder.stderr_line(), "zk: /a is there until Ctrl-C", "{input}");
 
         // Let some time pass. If the holder read its input, it would reach the end and exit.

@@ -349,21 +349,21 @@ fn wait_continues_after_a_session_expiry() {
 }
 
 #[test]
-fn a_command_is_run_for_each_event() {
+#[cfg(unix)]
+fn a_command_is_run_for_each_event_until_it_fails() {
     on_each_server("watch-command", |zk| {
         zk.ok("create /a");
-        // The script fails for the first event, and succeeds for the second. `zk` must continue
-        // after the failure, and exit with the code of the last run.
-        let script = "echo $ZK_EVENT $ZK_PATH; test $ZK_EVENT = NodeDeleted";
-        let mut watching = zk.start_words(&["watch", "/a", "-n", "2", "--", "sh", "-c", script]);
+        let script = "echo $ZK_EVENT $ZK_PATH; test $ZK_EVENT = NodeDataChanged || exit 9";
+        let mut watching = zk.start_words(&["watch", "/a", "--", "sh", "-c", script]);
         assert_eq!(watching.stderr_line(), "zk: watching /a");
 
         zk.ok("set /a x");
         assert_eq!(watching.stdout_line(), "NodeDataChanged /a");
-        assert_eq!(watching.stderr_line(), "zk: /a: the command failed with exit code 1");
         zk.ok("rm /a");
         assert_eq!(watching.stdout_line(), "NodeDeleted /a");
-        assert!(watching.wait_for_exit().status.success());
+
+        let Exited { status, stderr } = watching.wait_for_exit();
+        assert_eq!((status.code(), &*stderr), (Some(9), "zk: /a: the command failed with exit code 9\n"));
     });
 }
 
@@ -406,21 +406,18 @@ fn after_an_expiry_the_watch_is_set_before_the_command_runs() {
 const UNREADABLE: &str = "lack the permission to read this node";
 
 #[test]
-fn a_watch_of_an_unreadable_node_warns() {
+fn a_watch_of_an_unreadable_node_fails() {
     on_each_server("watch-unreadable", |zk| {
-        zk.ok("--auth digest:bob:pw create -p /t/secret --acl auth::cdrwa");
+        zk.ok("create /t");
+        zk.ok("--auth digest:bob:pw create /t/secret --acl auth::cdrwa");
         // `ADMIN` lets a client read the ACL, but events need `READ`.
         zk.ok("create /administered --acl world:anyone:a");
-        for (arguments, node) in
-            [("/t/secret", "/t/secret"), ("-R /t", "/t/secret"), ("/administered", "/administered")]
-        {
-            let mut watch = zk.start(&format!("watch {arguments}"));
-            watch.stderr_line();
-
-            let warning = watch.stderr_line();
-
-            assert!(warning.starts_with(&format!("zk: warning: {node}: ")) && warning.contains(UNREADABLE));
+        for arguments in ["/t/secret", "-R /t/secret", "/administered"] {
+            zk.run(&format!("watch {arguments}")).fails(exit::NO_AUTH, &["needs READ"]);
         }
+        // The rest of a tree still has events.
+        zk.start("watch -R /t")
+            .wait_for_stderr(&format!("zk: warning: /t/secret: your credentials (\"zk whoami\") {UNREADABLE}"));
         // As in zkCli, `addWatch` is recursive by default.
         zk.run_with_stdin("shell", "addWatch /t").warns(&["/t/secret: ", UNREADABLE]);
         // Bob may read the node, so he gets no warning.
@@ -449,8 +446,7 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
     assert!(watch.stderr_line().contains(UNREADABLE));
     assert!(mirror.stderr_line().contains(UNREADABLE));
     zk.ok("--auth digest:bob:pw set /a withheld");
-    // `acl set` warns because this opens a protected node to all clients.
-    zk.run("--auth digest:bob:pw acl set /a world:anyone:cdrwa").warns(&["/a is protected"]);
+    zk.run("--auth digest:bob:pw acl set --yes /a world:anyone:cdrwa").warns(&["/a is protected"]);
     assert_eq!(watch.stdout_line(), "Resync /a");
     zk.ok("wait /b --data withheld");
 }

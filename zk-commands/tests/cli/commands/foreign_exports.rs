@@ -128,7 +128,7 @@ fn a_large_export_is_imported_with_little_memory() {
         let file = temp_file("large-export", frame.replace('#', &nodes.join(",")).as_bytes());
 
         // The limit is in KiB. As JSON values, the nodes would take about 100 MB.
-        let changes = zk.run_in_bash(&format!("ulimit -d 60000; zk import -n /t {file}")).ok_but_for_lockout();
+        let changes = zk.run_in_bash(&format!("ulimit -d 60000; zk import -n /t {file}")).ok();
 
         assert_eq!(changes.lines().count(), NODES + 1);
     }

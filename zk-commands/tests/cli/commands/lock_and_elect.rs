@@ -286,6 +286,56 @@ fn assert_sigterm_reaches_a_background_job(zk: &Zk, line: &str) {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn other_signals_reach_only_the_command_which_keeps_its_lock() {
+    let (server, zk) = in_memory();
+    // A signal to the whole group would end `cat`, and with it the script.
+    let script = "for name in HUP QUIT USR1 USR2; do trap \"echo $name\" $name; done; exec 3<&0; cat <&3 & \
+                  echo ready; while kill -0 $! 2>/dev/null; do wait $!; done; exit 7";
+    for line in ["lock /a", "elect /b"] {
+        let mut running = start_script(&zk, line, script);
+        assert_eq!(running.stdout_line(), "ready");
+
+        for name in ["HUP", "QUIT", "USR1", "USR2"] {
+            running.signal(name);
+            assert_eq!(running.stdout_line(), name);
+        }
+
+        assert_eq!(server.children(&line[line.len() - 2..]).unwrap().len(), 1);
+        running.close_stdin();
+        assert_eq!(running.wait_for_exit().status.code(), Some(7));
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_command_does_not_outlive_zk() {
+    let (_server, zk) = in_memory();
+    for (line, signal) in [("lock /a", "HUP"), ("lock /b", "USR1"), ("lock /c", "KILL"), ("elect /d", "KILL")] {
+        let mut running = start_script(&zk, line, "echo $$; exec sleep 600");
+        let command = running.stdout_line();
+
+        running.signal(signal);
+
+        wait_until("the command has ended", || !super::descendants::is_running(&command));
+    }
+}
+
+#[test]
+fn a_wait_for_leadership_that_ends_in_an_outage_is_a_failure_of_zk() {
+    let (server, zk) = in_memory();
+    let mut leader = start_script(&zk, "elect /a", "echo leading; exec cat");
+    leader.stdout_line();
+    let waiting = start_script(&zk, "elect /a --wait 4s", "echo second");
+    wait_until("both have joined", || server.children("/a").unwrap().len() == 2);
+
+    drop(server);
+
+    let Exited { status, stderr } = waiting.wait_for_exit();
+    assert!(status.code() == Some(exit::ZK_FAILED) && stderr.contains("unknown who leads"), "{stderr}");
+}
+
+#[test]
 fn a_signal_ends_a_waiting_zk_without_running_the_command() {
     let (server, zk) = in_memory();
     let mut holder = start_script(&zk, "lock /locks/a", WAITS_FOR_STDIN);

@@ -18,7 +18,7 @@ fn create_tree(zk: &Zk, shift: usize) {
     let node = |path: String, acl: &str| json!({ "path": path, "data": acl, "acl": [acl] });
     let mut nodes = vec![node("/".into(), "world:anyone:cdrwa")];
     nodes.extend((1..NODES).map(|number| node(format!("/{number}"), ACLS[(number + shift) % ACLS.len()])));
-    zk.run_with_stdin("import /t", Value::from(nodes).to_string()).warns(&["need to undo it"]);
+    zk.run_with_stdin("import /t", Value::from(nodes).to_string()).ok();
 }
 
 #[track_caller]

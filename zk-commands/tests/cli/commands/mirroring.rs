@@ -51,10 +51,10 @@ fn differences_are_printed_and_then_removed() {
         assert_eq!(outcome.code, Some(exit::CONFLICT));
         assert_eq!(outcome.stdout_text(), changes);
         assert_eq!(outcome.stderr, "");
-        assert_eq!(zk.ok("mirror /a /b --dry-run"), changes);
+        assert_eq!(zk.ok("mirror /a /b --delete --dry-run"), changes);
         assert_eq!(zk.ok("get /b/other"), "x");
 
-        let (result, notes) = mirror(zk, "/a /b");
+        let (result, notes) = mirror(zk, "/a /b --delete");
 
         assert_eq!(result, json!({ "path": "/b", "written": 4, "deleted": 2 }));
         assert_eq!(notes, "zk: 2 nodes created, 2 changed, 2 deleted\n");
@@ -156,12 +156,15 @@ fn follow_polls_a_server_without_persistent_watches() {
         let target = Zk::on(new.connect_string());
         zk.ok("create /app 1");
 
-        let mut live_mirror = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
+        let mut live_mirror =
+            zk.start(&format!("mirror / / --no-preserve-root --other {} --follow", new.connect_string()));
         let first = live_mirror.stderr_line();
         assert!(first.contains("1 nodes written, 0 deleted; following / by comparing"), "{first}");
         zk.ok("set /app 2");
 
         target.ok("wait /app --data 2 --timeout 30s");
+        zk.ok("rm /app");
+        target.ok("wait /app --gone --timeout 30s");
         live_mirror.signal("INT");
         live_mirror.wait_for_exit();
     }
@@ -184,7 +187,7 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
 
     let written = thread::scope(|scope| {
         let writing = scope.spawn(|| write_until_stopped(&client, &stop));
-        let mut live_mirror = zk.start(&format!("mirror / / --other {new} --follow"));
+        let mut live_mirror = zk.start(&format!("mirror / / --no-preserve-root --other {new} --follow"));
         let first = live_mirror.stderr_line();
         assert!(first.starts_with("zk: ") && first.ends_with("; following /"), "{first}");
         zk.ok("create /mark x");
@@ -202,7 +205,7 @@ fn moving_to_another_ensemble_loses_nothing_while_others_write() {
     });
 
     // The writer has stopped. A last pass copies what the interrupted mirror has missed.
-    mirror(&zk, &format!("/ / --other {new}"));
+    mirror(&zk, &format!("/ / --no-preserve-root --delete --other {new}"));
 
     assert_eq!(zk.ok(&format!("diff / / --other {new}")), "");
     // Checks that the writer really ran. The exact threshold does not matter.
@@ -222,7 +225,8 @@ fn a_mirror_changes_nothing_if_it_would_delete_the_parent_of_an_ephemeral_node()
     let _holder = zk.hold_ephemeral("/b/locks/holder");
     let before = server.dump("/b");
 
-    zk.run("mirror /a /b").fails(exit::CONFLICT, &["/b/locks: the node cannot be deleted", "nothing was changed"]);
+    zk.run("mirror --delete /a /b")
+        .fails(exit::CONFLICT, &["/b/locks: the node cannot be deleted", "nothing was changed"]);
 
     assert_eq!(server.dump("/b"), before);
 }
@@ -242,6 +246,42 @@ fn follow_copies_what_changed_while_its_session_was_expired() {
     live_mirror.signal("CONT");
 
     wait_until("the node is copied", || target.get("/a/missed").is_some());
+}
+
+#[test]
+fn follow_deletes_the_copies_of_nodes_that_it_has_seen_even_after_an_outage() {
+    let (server, zk) = in_memory();
+    let (target, _) = in_memory();
+    zk.ok("create -p /a/early");
+    let mut live_mirror = zk.start(&format!("mirror /a /a --other {} --follow", target.connect_string()));
+    live_mirror.wait_for_stderr("following");
+    zk.ok("create /a/late");
+    wait_until("the node is copied", || target.get("/a/late").is_some());
+
+    live_mirror.signal("STOP");
+    server.expire_sessions();
+    zk.ok("rm /a/early /a/late");
+    live_mirror.signal("CONT");
+
+    wait_until("the copies are deleted", || target.children("/a").unwrap().is_empty());
+}
+
+#[test]
+fn follow_stops_before_it_undoes_the_work_of_a_program_that_has_moved() {
+    let (server, zk) = in_memory();
+    let (_target, on_target) = in_memory();
+    zk.ok("create /a old");
+    let line = format!("mirror /a /a --other {} --follow", on_target.servers());
+    let mut live_mirror = zk.start(&line);
+    live_mirror.wait_for_stderr("following");
+    on_target.ok("create /a/order paid");
+    on_target.ok("set /a new");
+
+    server.expire_sessions();
+
+    assert_eq!(live_mirror.wait_for_exit().status.code(), Some(exit::CONFLICT));
+    zk.run(&line).fails(exit::CONFLICT, &["only the target has /a/order", "--delete"]);
+    assert_eq!([on_target.ok("get /a"), on_target.ok("get /a/order")], ["new", "paid"]);
 }
 
 #[test]
@@ -283,7 +323,7 @@ fn follow_copies_what_changed_while_the_source_was_unreadable() {
     zk.ok(&format!("{AS_BOB} set /a new"));
     live_mirror.wait_for_stderr("lack the permission to read");
 
-    zk.run(&format!("{AS_BOB} acl set /a world:anyone:cdrwa")).warns(&["/a is protected"]);
+    zk.run(&format!("{AS_BOB} acl set --yes /a world:anyone:cdrwa")).warns(&["/a is protected"]);
 
     live_mirror.wait_for_stderr("following");
     assert_eq!(server.node("/b").unwrap().data.unwrap(), "new");

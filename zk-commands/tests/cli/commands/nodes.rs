@@ -93,15 +93,16 @@ fn a_terminal_gets_no_binary_data() {
 #[test]
 fn nodes_of_every_kind_are_created() {
     on_each_server("kinds", |zk| {
-        assert_eq!(zk.ok("create -s /job- x"), "/job-0000000000\n");
+        assert_eq!(zk.ok("create --sequential /job- x"), "/job-0000000000\n");
         assert_eq!(zk.ok("create --sequential /job- x"), "/job-0000000001\n");
         assert_eq!(zk.ok("create -c /container"), "/container\n");
-        assert_eq!(zk.ok("create --ttl 3600000 /ttl"), "/ttl\n");
+        assert_eq!(zk.ok("create --ttl 1h /ttl"), "/ttl\n");
         // The sequence number counts all four earlier children, sequential or not.
-        assert_eq!(zk.ok("create -s --ttl 3600000 /ttl-"), "/ttl-0000000004\n");
-        zk.run("create -s -c /x").fails(exit::USAGE, &["cannot be used with"]);
-        zk.run("create -e --ttl 5 /x").fails(exit::USAGE, &["cannot be used with"]);
-        zk.run("create --ttl 0 /x").fails(exit::USAGE, &["ttl"]);
+        assert_eq!(zk.ok("create --sequential --ttl 1h /ttl-"), "/ttl-0000000004\n");
+        zk.run("create --sequential -c /x").fails(exit::USAGE, &["cannot be used with"]);
+        zk.run("create -e --ttl 5s /x").fails(exit::USAGE, &["cannot be used with"]);
+        zk.run("create --ttl 0s /x").fails(exit::USAGE, &["greater than zero"]);
+        zk.run("create --ttl 3600 /x").fails(exit::USAGE, &["needs a unit"]);
     });
 }
 
@@ -117,13 +118,18 @@ fn parents_are_created_when_asked_for() {
 }
 
 #[test]
-fn create_with_parents_creates_a_missing_chroot() {
+fn only_a_create_of_the_root_creates_a_missing_chroot() {
     let server = TestServer::start().unwrap();
     let zk = Zk::on(format!("{}/not/yet", server.connect_string()));
 
-    assert_eq!(zk.ok("create -p /a x"), "/a\n");
+    for line in ["create /a", "create -p /a/b", "create -p --sequential /", "set --create -p /a x"] {
+        zk.run(line).fails(exit::NO_NODE, &["the chroot \"/not/yet\" does not exist", "zk create -p /"]);
+    }
+    assert!(server.get("/not").is_none());
 
-    assert!(server.get("/not/yet/a").is_some());
+    assert_eq!(zk.ok("create -p /"), "/\n");
+    assert_eq!(zk.ok("create -p /a/b x"), "/a/b\n");
+    assert!(server.get("/not/yet/a/b").is_some());
 }
 
 #[test]
@@ -193,19 +199,20 @@ fn set_with_create_protects_a_new_node_from_the_start() {
 }
 
 #[test]
-fn set_warns_if_an_existing_node_keeps_a_more_open_acl() {
+fn set_refuses_an_existing_node_with_a_more_open_acl() {
     on_each_server("kept-acl", |zk| {
         let set = |path: &str| zk.run(&format!("--auth digest:bob:pw set --create --acl auth::cdrwa {path} secret"));
         zk.ok("create /open");
         zk.ok("create /local --acl ip:127.0.0.1:rw");
 
-        set("/open").warns(&["/open: ", "keeps its ACL, which lets all clients read"]);
-        set("/local").warns(&["keeps its ACL, which grants more than --acl"]);
+        set("/open").fails(exit::CONFLICT, &["/open: ", "its ACL lets all clients read"]);
+        set("/local").fails(exit::CONFLICT, &["its ACL grants more than --acl"]);
+        assert_eq!([zk.ok("get /open"), zk.ok("get /local")], ["", ""]);
         set("/new").ok();
         set("/new").ok();
         zk.ok("set --create --acl world:anyone:cdrwa /open secret");
 
-        assert_eq!(zk.ok("get /local"), "secret");
+        assert_eq!(zk.ok("get /open"), "secret");
     });
 }
 
@@ -217,13 +224,13 @@ fn set_create_makes_missing_parents_with_p() {
         zk.run("set -p --version 0 /a/b/c x").fails(exit::USAGE, &["cannot be used with"]);
 
         for data in ["first", "second"] {
-            assert_eq!(zk.ok(&format!("set --create -p /a/b/c {data} --acl world:anyone:rw")), "");
+            assert_eq!(zk.ok(&format!("set --create -p /a/b/c {data} --acl world:anyone:crw")), "");
             assert_eq!(zk.ok("get /a/b/c"), data);
         }
 
         assert_eq!(zk.ok("get /a/b"), "");
-        assert_eq!(zk.ok("acl get /a/b"), "world:anyone:cdrwa\n");
-        assert_eq!(zk.ok("acl get /a/b/c"), "world:anyone:rw\n");
+        assert_eq!(zk.ok("acl get /a/b"), "world:anyone:crw\n");
+        assert_eq!(zk.ok("acl get /a/b/c"), "world:anyone:crw\n");
     });
 }
 
@@ -271,4 +278,15 @@ fn a_dry_run_of_rm_predicts_the_refusals() {
     zk.run("rm --dry-run --version 1 /a/b").fails(exit::CONFLICT, &["/a/b", "version"]);
 
     assert_eq!(server.dump("/"), before);
+}
+
+#[test]
+fn set_explains_why_the_container_of_a_lock_takes_no_data() {
+    let (server, zk) = in_memory();
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    let _guard = zk_blocking::recipes::Lock::new(&client, "/job").unwrap().acquire().wait().unwrap();
+
+    for line in ["set /job x", "set --create /job x"] {
+        zk.run(line).fails(exit::NO_AUTH, &["may belong to a lock", "a path of its own"]);
+    }
 }

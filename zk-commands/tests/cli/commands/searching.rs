@@ -133,16 +133,14 @@ fn the_documented_way_to_prune_deletes_only_matching_leaves() {
     assert_eq!(zk.ok("ls -R /jobs"), "/jobs\n/jobs/b\n/jobs/b/new\n");
 }
 
-#[cfg(unix)]
 #[test]
-fn an_age_without_a_unit_means_seconds_and_warns_before_the_first_node() {
+fn an_age_needs_a_unit() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
 
-    let joined = without_slow_connect_notes(&zk.run_in_bash("zk find /a --newer 3600 2>&1").ok());
+    for line in ["find /a --newer 3600", "find /a --older 3600", "snapshot --check --max-age 3600 ."] {
+        zk.run(line).fails(exit::USAGE, &["needs a unit", "3600s", "3600d"]);
+    }
 
-    assert_eq!(joined, "zk: warning: --newer 3600 means 3600 seconds: write 3600d for days, or 3600s\n/a\n");
-    zk.run("find /a --older 3600").warns(&["--older 3600 means 3600 seconds"]);
     assert_eq!(zk.ok("find /a --newer 3600s"), "/a\n");
-    assert!(zk.ok("find --help").contains("seconds"));
 }

@@ -144,7 +144,8 @@ fn cp_copies_a_node_or_a_tree() {
     on_each_server("cp", |zk| {
         create_nodes(zk);
         zk.ok("acl set /t/a world:anyone:cdrwa ip:127.0.0.1:r");
-        zk.run("cp /t /one").warns(&["its children were not copied"]);
+        zk.ok("create /one");
+        zk.ok("cp --overwrite /t /one");
         assert_eq!(zk.ok("get /one"), "top");
         assert_eq!(zk.ok("ls -R /one"), "/one\n");
 
@@ -192,9 +193,8 @@ fn cp_replaces_a_restrictive_acl_before_it_creates_children() {
 
         let outcome = zk.run("--json cp -r --overwrite /t /u");
 
-        // The copy succeeds, but warns that it has given `/u/a` the more open ACL of `/t/a`.
-        assert!(outcome.code == Some(0) && outcome.stderr.contains("/u/a is protected"), "{outcome}");
-        assert_eq!(json_lines(outcome.stdout_text())[0]["written"], 7);
+        // Any client could have opened `/u/a`, so that needs no confirmation.
+        assert_eq!(json_lines(&outcome.ok())[0]["written"], 7);
         assert_eq!(zk.ok("ls -R /u"), "/u\n/u/a\n/u/a/x\n/u/a/x/deep\n/u/a/y\n/u/b\n/u/b/z\n");
         assert_eq!(zk.ok("acl get /u/a"), "world:anyone:cdrwa\n");
     });
@@ -305,11 +305,12 @@ fn a_tree_is_exported_and_imported_elsewhere() {
         create_nodes(zk);
         zk.run_with_stdin("set /t/b -", &b"\xff\x00"[..]).ok();
 
-        let exported = zk.ok("export /t");
+        let exported = zk.run("export /t").ok_with_version_note();
 
         let nodes: Vec<Value> = serde_json::from_str(&exported).unwrap();
-        assert_eq!(nodes[0], json!({ "path": "/", "data": "top" }));
-        assert_eq!(nodes[4], json!({ "path": "/b", "base64": "/wA=" }));
+        let open = ["world:anyone:cdrwa"];
+        assert_eq!(nodes[0], json!({ "path": "/", "data": "top", "acl": open, "counter": 2 }));
+        assert_eq!(nodes[4], json!({ "path": "/b", "base64": "/wA=", "acl": open, "counter": 1 }));
         assert_eq!(zk.run_with_stdin("import /u", exported.clone()).ok(), "");
         assert_eq!(zk.ok("export /u"), exported);
         let path = temp_file("export", exported.as_bytes());
@@ -317,25 +318,26 @@ fn a_tree_is_exported_and_imported_elsewhere() {
         zk.ok("set /u/a changed");
         // The count includes the five nodes whose data was already right.
         assert_eq!(zk.json(&format!("import --overwrite /u {path}"))[0]["written"], 6);
-        assert_eq!(zk.ok("export /u"), exported);
+        assert_eq!(zk.run("export /u").ok_with_version_note(), exported);
     });
 }
 
 #[test]
-fn access_control_lists_are_exported_when_asked_for() {
+fn acls_are_exported_and_imported_unless_they_are_left_out() {
     on_each_server("export-acl", |zk| {
         zk.ok("create /t");
         zk.ok("create /t/a --acl world:anyone:ra");
 
-        let exported = zk.ok("export --acl /t");
+        let exported = zk.ok("export /t");
+        assert_eq!(zk.ok("export --acl --counters /t"), exported);
         // By default, an import applies the ACLs in the file.
         zk.run_with_stdin("import /u", exported.clone()).ok();
-        zk.run_with_stdin("import --acl /w", exported.clone()).ok();
+        zk.run_with_stdin("import /w", zk.ok("export --no-acl /t")).ok();
         zk.run_with_stdin("import --no-acl /v", exported.clone()).ok();
 
         assert!(exported.contains(r#"{"acl":["world:anyone:ra"],"data":"","path":"/a"}"#), "{exported}");
         assert_eq!(zk.ok("acl get /u/a"), "world:anyone:ra\n");
-        assert_eq!(zk.ok("acl get /w/a"), "world:anyone:ra\n");
+        assert_eq!(zk.ok("acl get /w/a"), "world:anyone:cdrwa\n");
         assert_eq!(zk.ok("acl get /v/a"), "world:anyone:cdrwa\n");
     });
 }
@@ -350,7 +352,7 @@ fn null_and_empty_are_not_the_same() {
 
     assert_eq!(server.node("/u").unwrap().data, None);
     assert_eq!(server.node("/u/a").unwrap().data, Some("".into()));
-    assert!(zk.ok("export /t").contains(r#"{"data":null,"path":"/"}"#));
+    assert!(zk.ok("export /t").contains(r#""data":null,"path":"/"}"#));
 }
 
 #[test]

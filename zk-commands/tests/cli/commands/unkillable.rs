@@ -125,7 +125,7 @@ fn a_second_signal_ends_the_wait_for_a_worker() {
 fn zk_gives_up_on_a_worker_after_a_session_timeout_without_an_answer() {
     let (server, zk) = in_memory();
     let subcommand = "--session-timeout 4s --timeout 5s lock";
-    let Some(mut job) = Job::start(&zk, "job-outage", subcommand, "exec WORKER") else { return };
+    let Some(mut job) = Job::start(&zk, "job-outage", subcommand, "WORKER; true") else { return };
 
     drop(server);
 

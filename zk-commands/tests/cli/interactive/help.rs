@@ -29,7 +29,7 @@ fn help_is_the_documentation() {
             "{command_help}"
         );
     }
-    assert!(zk.ok("multi --help").contains("create [-s] [-c] [--ttl MS] PATH [DATA]"));
+    assert!(zk.ok("multi --help").contains("create [-s] [-c] [--ttl TIME] PATH [DATA]"));
     // The help of a simple command fits on a terminal of 24 lines.
     assert!(zk.ok("get --help").lines().count() <= 24);
     assert!(zk.ok("admin --help").contains("mntr"));
@@ -149,10 +149,20 @@ fn the_tour_of_the_docs_runs_in_order() {
     on_each_server("docs-tour", |zk| {
         let zk = Zk::on(format!("{}/app", zk.servers()));
         let folder = crate::server_files::empty_folder("docs-tour");
+        let mut exports = String::new();
         for line in commands {
+            if line.starts_with("export ") {
+                exports += &format!("{line}\n");
+            }
             let mut shell = zk.external_command("sh");
-            let outcome =
-                Outcome::of(shell.args(["-c", line]).env("EDITOR", "true").current_dir(&folder).output().unwrap());
+            let outcome = Outcome::of(
+                shell
+                    .args(["-c", &format!("{exports}{line}")])
+                    .env("EDITOR", "true")
+                    .current_dir(&folder)
+                    .output()
+                    .unwrap(),
+            );
 
             let has_findings = line.starts_with("zk doctor") && outcome.code == Some(exit::PROBLEMS_FOUND);
             assert!(outcome.code == Some(0) || has_findings, "{line}: {outcome}");

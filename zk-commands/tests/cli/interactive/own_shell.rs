@@ -114,52 +114,6 @@ fn ctrl_c_ends_a_question() {
 }
 
 #[test]
-fn the_prompt_asks_before_it_deletes_several_trees_of_which_only_some_exist() {
-    if without_terminal() {
-        return;
-    }
-    let (server, zk) = in_memory();
-    for path in ["/app/old", "/a", "/b", "/c", "/d", "/e"] {
-        zk.ok(&format!("create -p {path}"));
-    }
-    let mut shell = TerminalShell::zk_shell(&zk);
-
-    for (answer, is_kept) in [("n\r", true), ("y\r", false)] {
-        shell.wait_for(PROMPT);
-        shell.press("rm -r /app /old\r");
-        shell.wait_for("/old does not exist, but this deletes all of /app. Go on? [y/N] (no in 30 s)");
-        shell.press(answer);
-        shell.wait_for(if is_kept { "nothing was changed" } else { "/old: no such node" });
-        assert_eq!(server.get("/app/old").is_some(), is_kept);
-    }
-    // A question would get no answer here, and keep its nodes.
-    for line in ["rm -r /a /b", "rm -rf /c /gone", "rm /d /gone", "rm --yes -r /e /gone"] {
-        shell.wait_for(PROMPT);
-        shell.press(&format!("{line}\r"));
-    }
-    shell.wait_for(PROMPT);
-    shell.exit();
-
-    assert_eq!(server.children("/").unwrap(), ["zookeeper"]);
-}
-
-#[test]
-fn outside_the_prompt_rm_does_not_ask_about_missing_trees() {
-    if without_terminal() {
-        return;
-    }
-    let (server, zk) = in_memory();
-    zk.ok("create /a");
-    let mut bash = TerminalShell::bash(&zk);
-
-    bash.press("zk rm -r /a /gone; echo code $?\r");
-
-    bash.wait_for("code 3");
-    bash.exit();
-    assert!(server.get("/a").is_none());
-}
-
-#[test]
 fn resizing_the_terminal_during_a_command_blocks_nothing() {
     if without_terminal() {
         return;

@@ -1,15 +1,4 @@
 //! Confirmation prompts on a terminal: when `zk` asks, and what happens without an answer.
-//!
-//! An unanswered prompt times out after 30 s, and normally counts as "no". It counts as "yes" only
-//! if both of these hold:
-//!
-//! * A script has started `zk`. A script can have a terminal but no user, as under `ssh -t`.
-//! * The command is an `acl set` whose only risk is that the caller cannot undo it.
-//!
-//! The tests start `zk` in two ways:
-//!
-//! * `terminal_command` and `type_into` use no interactive shell, so `zk` assumes a script.
-//! * A `Dialogue` types a command line into an interactive bash.
 
 use super::terminal_shell::TerminalShell;
 use crate::prelude::*;
@@ -25,7 +14,7 @@ const READ_ONLY: &str = "world:anyone:r";
 fn with_open_and_protected_node() -> (TestServer, Zk) {
     let (server, zk) = in_memory();
     zk.ok("create /open");
-    zk.ok("create /protected --acl world:anyone:a");
+    zk.ok("create /protected --acl ip:127.0.0.1:a");
     (server, zk)
 }
 
@@ -34,46 +23,37 @@ fn acl_of(server: &TestServer, path: &str) -> String {
 }
 
 #[test]
-fn a_question_without_an_answer_times_out_with_its_default() {
-    struct Case {
-        line: String,
-        question: &'static str,
-        code: i32,
-    }
+fn a_question_without_an_answer_aborts() {
     if without_terminal() {
         return;
     }
     let (server, zk) = with_open_and_protected_node();
-    let before = server.dump("/protected");
-    let cases = [
-        // The only risk is that the caller cannot undo this.
-        Case { line: format!("acl set /open {READ_ONLY}"), question: "[y/N] (yes in 30 s)", code: 0 },
+    let before = server.dump("/");
+    let lines = [
+        // The caller cannot undo this.
+        format!("acl set /open {READ_ONLY}"),
         // This opens a protected node to all clients.
-        Case { line: format!("acl set /protected {OPEN}"), question: "[y/N] (no in 30 s)", code: exit::USAGE },
-        // This changes the whole tree.
-        Case { line: "acl set -R / world:anyone:a".into(), question: "[y/N] (no in 30 s)", code: exit::USAGE },
+        format!("acl set /protected {OPEN}"),
         // A trailing slash may come from `/protected/$NAME` with an empty variable.
-        Case { line: "rm -r /protected/".into(), question: "[y/N] (no in 30 s)", code: exit::USAGE },
+        "rm -r /protected/".into(),
     ];
 
     // Each case waits for the timeout, so start them all at once, and the background case too.
     let background_case = thread::spawn(assert_background_command_aborts);
     let start = |line| Running::of(terminal_command(&format!("{} -s {} {line}", crate::zk_binary(), zk.servers())));
-    let asking: Vec<_> = cases.iter().map(|case| start(&case.line)).collect();
+    let asking: Vec<_> = lines.iter().map(start).collect();
 
-    for (mut asking, Case { line, question, code }) in asking.into_iter().zip(&cases) {
+    for (mut asking, line) in asking.into_iter().zip(&lines) {
         let shown = std::io::read_to_string(asking.stdout.take().unwrap()).unwrap();
-        assert!(shown.contains(question), "{line}: {shown}");
-        assert_eq!(asking.wait_for_exit().status.code(), Some(*code), "{line}: {shown}");
+        assert!(shown.contains("[y/N] (no in 30 s)"), "{line}: {shown}");
+        assert_eq!(asking.wait_for_exit().status.code(), Some(exit::USAGE), "{line}: {shown}");
     }
-    assert_eq!(acl_of(&server, "/open"), READ_ONLY);
-    assert_eq!(server.dump("/protected"), before);
+    assert_eq!(server.dump("/"), before);
     background_case.join().unwrap();
 }
 
-/// timeout(1) runs `zk` in a background process group, where it cannot read the typed "n". But `zk`
-/// can see that a line is waiting, and so knows that a user is present. It must abort after 30 s,
-/// although this prompt would default to yes in a script.
+/// timeout(1) runs `zk` in a background process group, where it cannot read the typed line. It must
+/// not be stopped by the attempt.
 fn assert_background_command_aborts() {
     let (server, zk) = in_memory();
     zk.ok("create /answered");
@@ -151,36 +131,8 @@ fn every_answer_but_y_aborts() {
     }
 }
 
-/// Typing the command and pressing Ctrl-Z both show that a user is present, who may still be
-/// thinking. So the default of a script, yes, does not apply.
 #[test]
-fn silence_aborts_a_command_that_was_typed_or_suspended() {
-    if without_terminal() {
-        return;
-    }
-    let dialogues = [
-        AT_BASH_PROMPT,
-        Dialogue { line: "COMMAND 2>&1 | cat", ..AT_BASH_PROMPT },
-        Dialogue { line: "for i in 1; do COMMAND; done", ..AT_BASH_PROMPT },
-        Dialogue { line: "COMMAND & wait", ..AT_BASH_PROMPT },
-        Dialogue { is_suspended: true, ..IN_SCRIPT },
-        // For contrast: a script that was not suspended proceeds.
-        Dialogue { must_set_acl: true, ..IN_SCRIPT },
-        // With job control (`set -m`), a script starts `zk` just as an interactive shell does. Only
-        // on Linux can `zk` still recognize the script, by the signals that its parent ignores.
-        // Elsewhere it assumes a user, and aborts.
-        Dialogue { line: "bash -c 'set -m; COMMAND; exit $?'", must_set_acl: cfg!(target_os = "linux"), ..IN_SCRIPT },
-    ];
-    // All at once, because each waits for the timeout.
-    thread::scope(|scope| {
-        for dialogue in &dialogues {
-            scope.spawn(|| dialogue.check());
-        }
-    });
-}
-
-#[test]
-fn ctrl_d_aborts_even_where_the_default_is_to_go_on() {
+fn ctrl_d_aborts() {
     if without_terminal() {
         return;
     }
@@ -188,30 +140,11 @@ fn ctrl_d_aborts_even_where_the_default_is_to_go_on() {
 
     let shown = type_into(&zk.command(&["acl", "set", "/open", READ_ONLY]), CTRL_D);
 
-    assert!(shown.contains("(yes in 30 s)") && shown.contains("not confirmed"), "{shown}");
+    assert!(shown.contains("Go on?") && shown.contains("not confirmed"), "{shown}");
     assert_eq!(acl_of(&server, "/open"), OPEN);
 }
 
-/// `mirror` normally asks before it deletes most of its target. With stderr redirected, it assumes
-/// an unattended script, and asks only if the target is `/`. So the "n" is never read.
-#[test]
-fn mirror_into_a_subtree_does_not_prompt_if_stderr_is_redirected() {
-    if without_terminal() {
-        return;
-    }
-    let (server, zk) = in_memory();
-    zk.ok("create /source");
-    zk.ok("create -p /target/old");
-    let mut command = zk.external_command("sh");
-    command.args(["-c", "zk mirror /source /target 2>/dev/null"]);
-
-    let shown = type_into(&command, "n\n");
-
-    assert!(!shown.contains("Go on?") && server.get("/target/old").is_none(), "{shown}");
-}
-
-/// Unlike `mirror` above, `acl set` asks regardless of stderr. The prompt must appear on the
-/// terminal, and the warning must also reach the redirected stderr.
+/// The prompt must appear on the terminal, and the warning must also reach the redirected stderr.
 #[test]
 fn the_prompt_appears_although_stderr_is_redirected() {
     struct Case {
@@ -232,12 +165,12 @@ fn the_prompt_appears_although_stderr_is_redirected() {
         Case { stdin_redirect: "", answer: "y\n", acl: READ_ONLY },
     ] {
         let mut command = zk.external_command("sh");
-        command.args(["-c", &format!("zk acl set -R / {READ_ONLY} {stdin_redirect} >{log} 2>&1")]);
+        command.args(["-c", &format!("zk acl set /open {READ_ONLY} {stdin_redirect} >{log} 2>&1")]);
 
         let shown = type_into(&command, answer);
 
         assert!(shown.contains("Go on?"), "{shown}");
-        assert!(fs::read_to_string(&log).unwrap().contains("the whole tree"));
+        assert!(fs::read_to_string(&log).unwrap().contains("need to undo it"));
         assert_eq!(acl_of(&server, "/open"), acl);
     }
 }

@@ -41,7 +41,6 @@ fn destructive_commands_refuse_a_final_slash_or_dots_in_scripts() {
     for line in ["deleteall /topics/", "rmr /topics/a/..", "cd /topics\nrm -r ./", "cd /topics\nrm -r ."] {
         zk.run_with_stdin("shell", line).fails(exit::USAGE, &["final slash"]);
     }
-    zk.run_with_stdin("rm -r -", "/topics/\n").fails(exit::USAGE, &["final slash"]);
     assert_eq!(server.dump("/"), before);
 }
 
@@ -119,7 +118,7 @@ fn each_kind_of_failure_names_its_line() {
     let with_server = format!("/none: no such node (server {})", server.connect_string());
     for Case { line, code, message } in [
         Case { line: "get /none", code: exit::NO_NODE, message: with_server.as_str() },
-        Case { line: "rm /none /nothing", code: exit::NO_NODE, message: "/none: no such node" },
+        Case { line: "rm /a /b", code: exit::USAGE, message: "in the shell, rm takes one path" },
         Case {
             line: "deleteall /none",
             code: exit::NO_NODE,

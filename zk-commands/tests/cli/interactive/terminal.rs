@@ -68,22 +68,3 @@ fn on_a_terminal_a_missing_file_argument_is_a_usage_error() {
         assert!(outcome.stdout_text().contains(message), "{outcome}");
     }
 }
-
-#[test]
-fn create_warns_a_terminal_of_a_server_address_after_the_sequential_flag() {
-    if without_terminal() {
-        return;
-    }
-    let (_server, zk) = in_memory();
-    let warns = |arguments: &str| zk.on_terminal(&format!("create {arguments}")).ok().contains("--servers");
-
-    for address in ["staging:2181", "a:2181,b:2181/app", "tls://a", "'[::1]:2181'", "127.0.0.1", "localhost/app"] {
-        assert!(warns(&format!("/x -s {address}")), "{address}");
-    }
-    for arguments in ["/x -s", "/x -s text", "/x -s key:value", "-s /x a:2181", "/x --sequential a:2181", "/x a:2181"] {
-        assert!(!warns(arguments), "{arguments}");
-    }
-    assert!(zk.on_terminal(&format!("shell < {}", temp_file("slip", b"create /x -s a:1"))).ok().contains("--servers"));
-    let created = zk.ok("create /x -s staging:2181");
-    assert_eq!(zk.ok(&format!("get {created}")), "staging:2181");
-}

@@ -63,8 +63,7 @@ fn a_missing_acl_is_reported_only_if_the_replay_needs_it() {
         match stops {
             Stops::None => _ = outcome.ok(),
             Stops::Older => {
-                assert_eq!(outcome.code, Some(0), "{outcome}");
-                assert!(outcome.stderr.contains("lacks the ACL of /app/job, so servers before 3.8.5"), "{outcome}");
+                outcome.fails(exit::ERROR, &["lacks the ACL of /app/job, so servers before 3.8.5", "new-servers"])
             }
             Stops::Current => {
                 outcome.fails(exit::ERROR, &["snapshot.7: ", "lacks the ACL of /app/job", "remove this snapshot"]);
@@ -82,7 +81,8 @@ pub(super) fn copy_that_needs_a_current_server(name: &str) -> String {
 fn the_option_for_lost_acls_decides_for_servers_of_all_versions() {
     for (change, stops) in ACL_CASES {
         let copy = changed_copy_of(MISSING_ACL, "acl-option", change);
-        for (action, code) in [("warn", 0), ("fail", exit::ERROR)] {
+        let on_new_servers = if matches!(stops, Stops::Current) { exit::ERROR } else { 0 };
+        for (action, code) in [("warn", 0), ("new-servers", on_new_servers), ("fail", exit::ERROR)] {
             let outcome = run_offline(&["snapshot", "--check", "--lost-acls", action, &copy]);
 
             match stops {
@@ -107,10 +107,10 @@ fn the_option_for_lost_acls_needs_a_check_and_hides_no_other_problem() {
 
 #[test]
 fn the_check_advises_keeping_the_only_snapshot() {
-    for (change, code) in [("true", exit::ERROR), ("mv snapshot.7 snapshot.6", 0)] {
+    for change in ["true", "mv snapshot.7 snapshot.6"] {
         let outcome = check(&changed_copy_of(MISSING_ACL, "only-snapshot", &format!("rm snapshot.[02]; {change}")));
 
-        assert_eq!(outcome.code, Some(code), "{outcome}");
+        assert_eq!(outcome.code, Some(exit::ERROR), "{outcome}");
         assert!(outcome.stderr.contains("keep this one") && !outcome.stderr.contains("remove"), "{outcome}");
     }
 }
@@ -313,7 +313,8 @@ fn an_export_omits_a_node_whose_acl_the_snapshot_lacks_and_fails() {
 
     assert_eq!(outcome.code, Some(exit::ERROR), "{outcome}");
     assert!(outcome.stderr.contains("/app/job: 1 nodes were left out"), "{outcome}");
-    let nodes: Vec<Value> = serde_json::from_str(outcome.stdout_text()).unwrap();
+    // The file lacks its end, so that no import takes it for complete.
+    let nodes: Vec<Value> = serde_json::from_str(&format!("{}]", outcome.stdout_text())).unwrap();
     assert_eq!(Vec::from_iter(nodes.iter().map(|node| &node["path"])), ["/", "/app", "/app/kept"]);
 }
 

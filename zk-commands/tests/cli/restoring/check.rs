@@ -215,25 +215,25 @@ fn all_logs_must_be_in_one_folder() {
 }
 
 #[test]
-fn files_that_a_server_would_not_find_cause_a_warning() {
+fn files_that_a_server_would_not_find_are_refused() {
     // The folders of the snapshots and of the logs, and the files that a server does not find.
     for (snapshots, logs, misplaced) in [
-        ("data/version-2", "logs/version-2", &[][..]),
-        ("data/version-2", "data/version-2", &["logs"]),
-        ("logs/version-2", "logs/version-2", &["snapshots"]),
-        ("data", "logs/version-2", &["snapshots"]),
-        ("data/version-2", "logs", &["logs"]),
-        ("logs/version-2", "data/version-2", &["snapshots", "logs"]),
+        ("data/version-2", "logs/version-2", None),
+        ("data/version-2", "data/version-2", Some("logs")),
+        ("logs/version-2", "logs/version-2", Some("snapshots")),
+        ("data", "logs/version-2", Some("snapshots")),
+        ("data/version-2", "logs", Some("logs")),
+        ("logs/version-2", "data/version-2", Some("snapshots")),
     ] {
         let change = format!("mkdir -p data logs {snapshots} {logs}; mv snapshot.* {snapshots}; mv log.* {logs}");
         let copy = changed_copy("misplaced", &change);
 
         let outcome = run_offline(&["snapshot", "--check", &format!("{copy}/data"), &format!("{copy}/logs")]);
 
-        assert_eq!(outcome.code, Some(0), "{change}: {outcome}");
-        let warnings = outcome.stderr.lines().map(|line| line.split_once("it needs the ").unwrap().1);
-        let kinds: Vec<_> = warnings.map(|rest| rest.split(' ').next().unwrap()).collect();
-        assert_eq!(kinds, misplaced, "{change}: {outcome}");
+        match misplaced {
+            Some(kind) => outcome.fails(exit::ERROR, &[&format!("it needs the {kind} in")]),
+            None => _ = outcome.ok(),
+        }
     }
 }
 

@@ -147,7 +147,7 @@ fn a_restore_brings_back_the_data_and_fencing_tokens_keep_growing() {
     // each restart, this write leaves a transaction in its log.
     let server = ensemble.server(0);
     for lost in [vec![server.data_directory()], vec![log_dir(server)], vec![server.data_directory(), log_dir(server)]] {
-        Zk::on(server.connect_string()).ok("--timeout 60s create -s /write-");
+        Zk::on(server.connect_string()).ok("--timeout 60s create --sequential /write-");
         server.kill().unwrap();
         for folder in lost {
             fs::remove_dir_all(folder).unwrap();

@@ -73,19 +73,15 @@ fn on_a_server_that_skips_acls_the_checks_of_revocations_fail() {
 }
 
 #[test]
-fn turning_on_acls_stops_if_the_dry_run_fails_or_warns_of_a_lockout() {
+fn turning_on_acls_stops_before_a_lockout() {
     let (server, zk) = in_memory();
     let mut site = Site::in_memory(&server);
     let [_, _, protect, _] = steps("Turn on ACLs");
-    let with_failing_dry_run = protect.with(r#"--dry-run "$TREE""#, "--dry-run /missing");
-    let with_wrong_id = protect.with("cut -d: -f2- app.auth", "echo app:other");
 
-    for (step, reason) in [(with_failing_dry_run, "zk: /missing"), (with_wrong_id, "need to undo it")] {
-        let result = site.apply(&step);
+    let result = site.apply(&protect.with("cut -d: -f2- app.auth", "echo app:other"));
 
-        assert!(matches!(&result, Err(Violation::Refused(message)) if message.contains(reason)), "{result:?}");
-        assert_eq!(zk.ok("acl get /app"), "world:anyone:cdrwa\n");
-    }
+    assert!(matches!(&result, Err(Violation::Refused(message)) if message.contains("need to undo it")), "{result:?}");
+    assert_eq!(zk.ok("acl get /app"), "world:anyone:cdrwa\n");
 }
 
 #[test]
@@ -202,9 +198,11 @@ fn hosts_with_their_own_subjects_pass_the_check_only_with_an_acl_that_names_them
 fn the_check_before_a_restart_fails_if_the_server_would_lose_an_acl() {
     let (server, _) = in_memory();
     let mut site = Site::in_memory(&server);
-    let mut check = |folder: &str| {
-        site.set_variable("DATA_DIR", folder);
-        site.set_variable("LOG_DIR", folder);
+    let mut check = |files: &str| {
+        let folder = crate::server_files::empty_folder("restart-layout");
+        std::os::unix::fs::symlink(files, folder.join("version-2")).unwrap();
+        site.set_variable("DATA_DIR", folder.to_str().unwrap());
+        site.set_variable("LOG_DIR", folder.to_str().unwrap());
         site.run(block_below("Restart a server", "sh"))
     };
 

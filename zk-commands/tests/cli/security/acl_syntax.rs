@@ -92,17 +92,16 @@ fn an_x509_subject_is_normalized_in_arguments_but_not_in_imports() {
     let typed = "x509:CN=app, O=Lab:w";
 
     zk.run_words(&["create", "/a", "--acl", typed, "--acl", "world:anyone:r"]).ok();
-    zk.run_with_stdin("import /b", json!([{ "path": "/", "acl": [typed, "world:anyone:r"] }]).to_string())
-        .warns(&["need to undo it"]);
+    zk.run_with_stdin("import /b", json!([{ "path": "/", "acl": [typed, "world:anyone:r"] }]).to_string()).ok();
 
     assert_eq!(zk.ok("acl get /a"), "x509:CN=app,O=Lab:w\nworld:anyone:r\n");
     assert_eq!(zk.ok("acl get /b"), format!("{typed}\nworld:anyone:r\n"));
     // `find` looks for both spellings.
     assert_eq!(zk.run_words(&["find", "/", "--acl", typed]).ok(), "/a\n/b\n");
     // Java writes a rare attribute such as `GIVENNAME` as the hex digits of its DER encoding. `zk`
-    // cannot know that encoding without the certificate, so it warns instead of correcting.
+    // cannot know that encoding without the certificate, so it refuses instead of correcting.
     let with_rare_attribute = zk.run_words(&["create", "/c", "--acl", "x509:GIVENNAME=Jo, CN=app:r"]);
-    assert!(with_rare_attribute.stderr.contains("matches no client"), "{with_rare_attribute}");
+    with_rare_attribute.fails(exit::USAGE, &["matches no client"]);
 }
 
 #[test]
@@ -111,8 +110,7 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
     const MERGED: &str = "sasl:kafka:cdrwa,world:anyone:w";
     let server = TestServer::builder().sasl_user("kafka", "pw").start().unwrap();
     let zk = Zk::on(server.connect_string());
-    zk.run_with_stdin("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string())
-        .warns(&["need to undo it"]);
+    zk.run_with_stdin("import /a", json!([{ "path": "/", "acl": [MERGED, "world:anyone:r"] }]).to_string()).ok();
 
     let shown = zk.run("acl get /a");
     zk.run_words(&["create", "/copy", "--acl", shown.stdout_text()]).ok();
@@ -126,7 +124,8 @@ fn a_stored_entry_that_looks_like_two_is_found_and_shown_as_one() {
 #[test]
 fn recursive_acl_get_prints_acls_and_reports_unreadable_nodes() {
     on_each_server("lists-of-tree", |zk| {
-        zk.ok("create -p /t/a --acl ip:10.0.0.1:w,world:anyone:r");
+        zk.ok("create /t");
+        zk.ok("create /t/a --acl ip:10.0.0.1:w,world:anyone:r");
         let readable = "/t world:anyone:cdrwa\n/t/a ip:10.0.0.1:w,world:anyone:r\n";
         assert_eq!(zk.ok("acl get -R /t"), readable);
         assert_eq!(zk.json("acl get -R /t")[1], zk.json("acl get /t/a")[0]);

@@ -78,7 +78,7 @@ fn a_subject_in_the_order_of_openssl_causes_a_warning() {
         // Inside quotes, `CN=x` is just part of the organization's name.
         (r#"O="Lab,CN=x""#, false),
     ] {
-        let outcome = zk.run_words(&["create", "-s", "/a", "--acl", &format!("x509:{subject}:r")]);
+        let outcome = zk.run_words(&["create", "--sequential", "/a", "--acl", &format!("x509:{subject}:r")]);
 
         assert_eq!(outcome.code, Some(0), "{outcome}");
         assert_eq!(outcome.stderr.contains("zk x509 FILE"), is_warned, "{subject}: {outcome}");

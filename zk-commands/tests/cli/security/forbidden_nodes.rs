@@ -32,7 +32,8 @@ fn a_walk_continues_after_an_unreadable_node() {
         let exported = zk.run("export /t");
 
         assert_eq!(exported.code, Some(exit::NO_AUTH), "{exported}");
-        let nodes: Vec<Value> = serde_json::from_str(exported.stdout_text()).unwrap();
+        zk.run_with_stdin("import /u", exported.stdout_text()).fails(exit::ERROR, &["the export has failed"]);
+        let nodes: Vec<Value> = serde_json::from_str(&format!("{}]", exported.stdout_text())).unwrap();
         let paths: Vec<&str> = nodes.iter().map(|node| node["path"].as_str().unwrap()).collect();
         // A listing gets the name `b` from its parent. An export needs the data, so it omits the
         // node.
@@ -99,6 +100,6 @@ fn parents_are_created_below_a_read_only_ancestor() {
         zk.ok("acl set /t world:anyone:ra");
 
         assert_eq!(zk.ok("create -p /t/mine/a/b x"), "/t/mine/a/b\n");
-        zk.run("create -p /t/new/a").fails(exit::NO_AUTH, &["/t/new: permission missing"]);
+        zk.run("create -p /t/new/a").fails(exit::NO_AUTH, &["needs CREATE on its nearest existing ancestor"]);
     });
 }

@@ -52,16 +52,22 @@ fn options_override_variables_which_override_properties() {
     // This ACL comes from `zookeeper.set.acl=true`.
     assert_eq!(zk.ok(&format!("{config_and_jaas} acl get /a")), "sasl:bob:cdrwa\nworld:anyone:r\n");
 
-    // `without_server` sets `ZK_SERVERS` to a closed port. The variable overrides the working
-    // address in `zookeeper.connect`, so the connection must fail.
-    Zk::without_server().run(&format!("{config_and_jaas} --timeout 100ms ls")).fails(exit::CONNECTION, &[]);
+    // `ZK_SERVERS` overrides the file of another variable, but must agree with that of an option.
+    let elsewhere = Zk::without_server();
+    run_with_env(&elsewhere, "--timeout 100ms ls", &ann_variables).fails(exit::CONNECTION, &[]);
+    elsewhere.run(&format!("{config_and_jaas} ls")).fails(exit::USAGE, &["ZK_SERVERS differs"]);
+    Zk::on(format!("{}/app", server.connect_string()))
+        .run(&format!("{config_and_jaas} ls"))
+        .fails(exit::USAGE, &["-s"]);
+    elsewhere.ok(&format!("{config_and_jaas} -s {} ls", server.connect_string()));
+    Zk::on(format!("{}/", server.connect_string())).ok(&format!("{config_and_jaas} ls"));
 }
 
 /// `zk` must never dial its default address here, where a real server may listen. So each command
 /// fails earlier, at a missing `--tls-ca` file. A run with the test's own listener proves that first.
 #[test]
-fn a_properties_file_without_servers_warns_of_the_default_address() {
-    const WARNING: &str = "zk: warning: the properties file has no zookeeper.connect, so zk uses localhost:2181";
+fn neither_a_file_without_servers_nor_an_empty_variable_selects_the_default_address() {
+    // This option ends `zk` before it connects, even if it had chosen the default address.
     const STOP: &str = "--tls-ca /no/such/authority.pem";
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
@@ -89,8 +95,9 @@ fn a_properties_file_without_servers_warns_of_the_default_address() {
 
         let outcome = run(&misspelled);
 
-        assert_eq!(outcome.stderr.matches(WARNING).count(), 1, "{outcome}");
+        outcome.fails(exit::USAGE, &["the properties file has no zookeeper.connect"]);
     }
+    zk.run(&format!("{STOP} ls /")).fails(exit::USAGE, &["ZK_SERVERS is empty"]);
 }
 
 #[test]
@@ -208,4 +215,23 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     // the child must still see the user's own ticket cache.
     let child = run_with_kerberos(&by_keytab, service_name_property, &cache, "lock /a -- printenv KRB5CCNAME");
     assert_eq!(child.ok().trim(), cache);
+}
+
+#[test]
+fn variables_set_the_timeouts_unless_options_override_them() {
+    let (server, zk) = in_memory();
+    let requested = |options: &str, value: &str| {
+        let mut command = zk.command(&Vec::from_iter(format!("{options} create -e /me").split_whitespace()));
+        command.env("ZK_SESSION_TIMEOUT", value);
+        let mut holder = Running::of(command);
+        holder.stdout_line();
+        let timeout = server.sessions()[0].timeout_ms;
+        holder.close_stdin();
+        holder.wait_for_exit();
+        timeout
+    };
+
+    assert_eq!(requested("", "7s"), 7000);
+    assert_eq!(requested("--session-timeout 6s", "invalid"), 6000);
+    run_with_env(&zk, "ls /", &[("ZK_REQUEST_TIMEOUT", "5000")]).fails(exit::USAGE, &["ZK_REQUEST_TIMEOUT", "unit"]);
 }

@@ -78,72 +78,26 @@ fn assert_deletes(arguments: &str, input: &str, code: i32, deleted: &[&str]) {
 }
 
 #[test]
-fn rm_in_the_shell_refuses_a_missing_path_with_an_operator_before_an_existing_one() {
+fn rm_in_the_shell_takes_one_path() {
     for line in [
         "rm -r /app/tmp; ls /app",
-        "rm -rf /app/tmp ; ls /app",
         "rm -r /a;ls /b",
-        // No node can have the name that contains this private-use character.
-        "rm -r /a\u{e000}; ls /b",
-        "rm -r /a ;ls /b",
-        "rm -r /a&&ls /b",
         "rm -r /a && ls /b",
-        "rm -r /a || ls /b",
-        "rm -r /a & ls /b",
         "rm -r /a | tee /b",
-        "rm -r /a 2>&1 | grep config",
+        "rm -r /a > config",
         "rm -r old\\ config",
-        "rm -rf /a && create /a",
-        "rm /a; get /b",
-        "rm -rn /a; ls /b",
-        "zk rm -r '/a' ; ls '/b'",
-        "cd /app\nrm -r tmp && get db",
-        // The names of the shell's own commands and of zkCli's count too.
-        "rm -r /a;cd /b",
-        "rm -r /a;zk ls /b",
-        "rm -r /a;getAcl /b",
-        // The first path with an operator exists, but the second does not.
-        "rm /n/end; /a; ls /b",
-        "rm /n/serverUri=h:1;version=3;sequence=1; ls /b",
-        // This would do what its author means, but only because neither `/;` nor `/rm` exists.
-        "rm -f /a ; rm /b",
+        "rm -r /app /typo",
+        "rm -r a b\\\n  --dry-run",
+        "zk rm -f /a /b",
     ] {
-        assert_refused("shell", line, "write one command per line");
+        assert_refused("shell", line, "rm takes one path");
     }
 }
 
 #[test]
-fn rm_keeps_deleting_names_with_operators_and_lines_with_harmless_syntax() {
-    const HIVE: &str = "/n/serverUri=h:1;version=3;sequence=1";
-    let table: &[(&str, &[&str])] = &[
-        // No later path exists.
-        ("rm -rf /a 2>/dev/null", &["/a"]),
-        ("rm -rf /a >/dev/null 2>&1", &["/a"]),
-        ("rm -rf /a > /dev/null", &["/a"]),
-        ("rm -rf /a || true", &["/a"]),
-        ("rm -rf /a || exit 1", &["/a"]),
-        ("rm -rf /a ; quit", &["/a"]),
-        ("rm -rf /a && exit", &["/a"]),
-        ("rm -f /a ;", &["/a"]),
-        ("rm /a # then; ls /b", &["/a"]),
-        // The paths with an operator exist.
-        ("rm /n/end; /n/C:\\dir\\ /n/<default> /a", &["/n/end;", "/n/C:\\dir\\", "/n/<default>", "/a"]),
-        ("cd /n\nrm && end; a;b /a", &["/n/&&", "/n/end;", "/n/a;b", "/a"]),
-        ("deleteall /n/end;\ndelete /n/a;b", &["/n/end;", "/n/a;b"]),
-        // Since 3.8.4, even `exists` is denied for this node.
-        ("setAcl /n/end; world:anyone:a\nrm /n/end; /a", &["/n/end;", "/a"]),
-        // The missing paths do not end in an operator or a command.
-        ("rm -f /n/serverUri=h:1;version=3;sequence=2 /n/serverUri=h:1;version=3;sequence=1", &[HIVE]),
-        ("rm -f /n/h|81 /n/a=1&b=3 /n/x;y /n/<none> /a", &["/a"]),
-        ("rm -f /n/us|web /n/eu|web", &["/n/eu|web"]),
-        ("rm -f /n/Q&A /n/R&D", &["/n/R&D"]),
-        ("rm -f /n/F# /n/C#", &["/n/C#"]),
-        // The words are quoted, or are no paths.
-        ("rm -f 'gone;' \"&&\" /a", &["/a"]),
-        ("rm --auth digest:u:pw; /a /b", &["/a", "/b"]),
-    ];
-    for (line, deleted) in table {
-        assert_deletes("shell", line, 0, deleted);
+fn rm_deletes_names_with_the_operators_of_sh() {
+    for path in ["/n/&&", "/n/end;", "/n/C:\\dir\\", "/n/<default>", "/n/serverUri=h:1;version=3;sequence=1"] {
+        assert_deletes("shell", &format!("rm {path} # then; ls /b"), 0, &[path]);
     }
     // The system's shell has already handled its own syntax.
     assert_deletes("rm -f /gone; /a", "", 0, &["/a"]);
@@ -181,7 +135,7 @@ fn data_that_is_meant_as_a_redirection_is_refused() {
 #[test]
 fn data_that_only_resembles_a_redirection_is_stored() {
     let unquoted = r"<a/> <a>b.c</a> </a> <none> <<a>> < << > <5 <=1.2 <v2.x <WARN <conf <typo.json </dev/null
-        >config >10MB/s a;b a|b a; ; | && jdbc:x://h;a=b; jdbc:x://h?a=1&b=2 C:\dir\ \ ${x}";
+        >config >10MB/s a;b a|b a; ; | && jdbc:x://h;a=b; jdbc:x://h?a=1&b=2 C:\dir\ ${x}";
     let quoted = [("'<new.json'", "<new.json"), ("\"<<EOF\"", "<<EOF")];
     let mut script = String::new();
     let mut expected = initial_nodes();
@@ -214,7 +168,8 @@ fn a_line_that_sh_would_continue_is_refused_and_stops_the_script() {
         // The second lines are commands of the shell too.
         "lock /l -- \\\n  rm /a",
         "lock /l -- env A=\"b\" \\\n  rm /a",
-        // This is the place of an option's value, not of data.
+        // The backslash is in the place of data, or of an option's value.
+        "set /a \\\n  rm /a",
         "set /a --version \\\n  rm /a",
         "set /a -f \\\n  rm /a",
     ] {
@@ -230,18 +185,14 @@ fn a_line_that_sh_would_continue_is_refused_and_stops_the_script() {
 }
 
 #[test]
-fn a_backslash_that_is_data_quoted_or_in_a_comment_continues_no_line() {
+fn a_backslash_that_is_quoted_inside_a_line_or_in_a_comment_continues_no_line() {
     for (line, data) in [
-        (r"set /a \", r"\"),
-        (r"set /a \ # the separator", r"\"),
+        (r"set /a '\'", r"\"),
         (r"set /a \ --version 0", r"\"),
-        (r"set -v 0 /a \", r"\"),
-        (r"zk set --max-size 1M /a \", r"\"),
         (r"set /a \\", r"\\"),
         (r"set /a C:\dir\", r"C:\dir\"),
         (r"set /a 'x \ y'", r"x \ y"),
         (r"set /a new # see \", "new"),
-        (r"find /a --data \", "keep"),
         (r"rm -f '\'", "keep"),
         (r"get /missing # see \", "keep"),
     ] {
@@ -261,16 +212,26 @@ fn a_relative_path_among_several_arguments_of_rm_refuses_them_all() {
     assert_refused("rm /a 3", "", "--version");
 
     assert_deletes("rm /a -", "/b", 0, &["/a", "/b"]);
-    assert_deletes("shell", "rm a b", 0, &["/a", "/b"]);
     // Lines of standard input and empty arguments fail alone.
     assert_deletes("rm -", "x\n/a", exit::USAGE, &["/a"]);
     assert_deletes("rm -rf /a ", "", exit::USAGE, &["/a"]);
 }
 
 #[test]
-fn a_script_deletes_the_existing_ones_of_several_trees_without_a_question() {
+fn rm_takes_trees_only_as_arguments() {
+    assert_refused("rm -rf -", "/app", "-r does not take \"-\"");
     assert_deletes("rm -r /a /gone", "", exit::NO_NODE, &["/a"]);
-    assert_deletes("shell", "rm -r /a /gone", exit::NO_NODE, &["/a"]);
+    // A search without matches is no error.
+    assert_deletes("rm -f -", "", 0, &[]);
+}
+
+#[test]
+fn create_refuses_arguments_that_would_become_its_data_by_mistake() {
+    assert_refused("create /flag -s staging:2181", "", "write --sequential or --servers");
+    for command in ["create", "set --create"] {
+        assert_refused(&format!("{command} /c --acl world:anyone:r auth::cdrwa"), "", "only with commas");
+    }
+    assert_eq!(run("create /c --acl world:anyone:r -", "auth::cdrwa").1["/c"], "auth::cdrwa");
 }
 
 #[test]

@@ -14,12 +14,14 @@ use crate::prelude::*;
 /// `/a` and `/b` differ in data, ACLs, nodes and counters. To change the children of `/b/closed`,
 /// `zk` must first give itself the permission.
 const TREES: &str = "\
-create -p /a/changed new --acl ip:127.0.0.1:cdrwa
+create /a
+create /a/changed new --acl ip:127.0.0.1:cdrwa
 create -p /a/closed/added
 acl set /a/closed ip:127.0.0.1:ra
 create -p -s /a/queue/
 rm /a/queue/0000000000
-create -p /b/changed old --acl ip:127.0.0.1:rwa
+create /b
+create /b/changed old --acl ip:127.0.0.1:rwa
 create /b/closed --acl ip:127.0.0.1:ra
 create /b/queue
 create /b/removed";
@@ -79,7 +81,7 @@ fn reading_commands_print_the_same() {
 
 #[test]
 fn copies_and_moves_are_complete() {
-    for line in ["cp -r /a /c", "cp -r --overwrite /a /b", "mirror /a /b", "mv /b /c"] {
+    for line in ["cp -r /a /c", "cp -r --overwrite /a /b", "mirror --delete /a /b", "mv /b /c"] {
         assert_same_effect(twice, line, "");
     }
 }
@@ -148,25 +150,17 @@ fn a_resent_move_detects_a_change_after_its_first_attempt() {
 }
 
 #[test]
-fn the_shell_still_detects_a_second_command_in_a_line() {
-    let (server, _) = server_with_trees();
-    let throttle = Throttle::start(&server, twice);
-
-    throttle.zk.run_with_stdin("shell", "rm -r /a; ls /b").fails(exit::USAGE, &["would also delete /b"]);
-}
-
-#[test]
 fn a_standby_gets_changes_deletions_and_counters() {
     let (server, zk) = server_with_trees();
     let throttle = Throttle::start(&server, twice);
-    let mut mirror = throttle.zk.start("mirror /a /b --follow");
+    let mut mirror = throttle.zk.start("mirror /a /b --delete --follow");
     mirror.wait_for_stderr("following");
 
     // The mirror never sees the queue's item, so only the counter shows that it existed.
     zk.run_with_stdin("multi", "set /a new\ndelete /a/changed\ncreate /a/queue/item\ndelete /a/queue/item").ok();
 
     wait_until("the copy is equal", || zk.run("diff /a /b").code == Some(0));
-    assert_eq!(zk.ok("create -s /b/queue/"), "/b/queue/0000000002\n");
+    assert_eq!(zk.ok("create --sequential /b/queue/"), "/b/queue/0000000002\n");
 }
 
 #[test]
@@ -207,7 +201,7 @@ fn lasting_throttling_ends_a_mirror_at_the_first_node_and_before_any_change() {
     let before = nodes(&server);
     let throttle = Throttle::start(&server, without_end);
 
-    let outcome = throttle.zk.run("--timeout 10s mirror /a /b");
+    let outcome = throttle.zk.run("--timeout 10s mirror --delete /a /b");
 
     assert_eq!(outcome.stderr.lines().filter(|line| line.contains("throttled")).count(), 1, "{outcome}");
     outcome.fails(exit::ERROR, &["/a/changed"]);

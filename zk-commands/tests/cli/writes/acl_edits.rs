@@ -23,11 +23,7 @@ fn only_the_named_permissions_of_the_named_identity_change() {
         assert_eq!(as_bob("acl get -R /t"), format!("/t {bob}:cdrwa,{eve}:rw,{ann}:rw\n/t/key {bob}:cdrwa,{ann}:rw\n"));
 
         assert_eq!(changed(&format!("remove -R /t {ann}:w {eve}:cdrwa")), 2);
-        zk.run(&format!("{AUTH_AS_BOB} --json acl remove -R /t {ann}:w {eve}:cdrwa")).exits_with(
-            0,
-            "{\"path\":\"/t\",\"set\":0}\n",
-            &["nothing is revoked"],
-        );
+        assert_eq!(changed(&format!("remove -f -R /t {ann}:w {eve}:cdrwa")), 0);
         assert_eq!(as_bob("acl get -R /t"), format!("/t {bob}:cdrwa,{ann}:r\n/t/key {bob}:cdrwa,{ann}:r\n"));
     });
 }
@@ -54,7 +50,7 @@ fn auth_stands_for_the_credentials_of_the_command() {
         assert_eq!(acl_of(&server, "/a"), [full_access_for("bob"), full_access_for("eve")]);
         assert_eq!(server.node("/a").unwrap().stat.aversion, 1);
     }
-    zk.run(&format!("{AUTH_AS_BOB} acl remove /a auth::cdrwa")).warns(&["need to undo it"]);
+    zk.run(&format!("{AUTH_AS_BOB} acl remove --yes /a auth::cdrwa")).warns(&["need to undo it"]);
     assert_eq!(acl_of(&server, "/a"), [full_access_for("eve")]);
 
     zk.run("acl add / auth::r").fails(exit::ERROR, &["no credentials", "nothing was changed"]);
@@ -111,17 +107,23 @@ fn an_auth_entry_may_name_the_own_sasl_user() {
 }
 
 #[test]
-fn a_removal_warns_only_if_no_node_has_a_matching_entry() {
-    let (_server, zk) = in_memory();
+fn a_removal_fails_if_no_node_has_the_identity_of_an_entry() {
+    let (server, zk) = in_memory();
     zk.ok("create /a");
     zk.ok("create /a/b --acl world:anyone:ra,ip:10.0.0.1:r");
 
-    for line in ["/a ip:10.0.0.1:r", "-R /a ip:10.0.0.1:w", "-Rn /a ip:10.0.0.2:r"] {
-        zk.run(&format!("acl remove {line}"))
-            .warns(&["warning: /a: nothing is revoked, because no entry gives a named permission"]);
+    for (line, entry) in
+        [("/a ip:10.0.0.1:r", 1), ("-Rn /a ip:10.0.0.2:r", 1), ("-R /a ip:10.0.0.1:r ip:10.0.0.2:r", 2)]
+    {
+        zk.run(&format!("acl remove {line}")).fails(exit::CONFLICT, &[&format!("identity of entry {entry}"), "-f"]);
     }
-    zk.ok("acl remove -R /a ip:10.0.0.1:r");
-    zk.ok("acl add -R /a world:anyone:r");
+    // The identity is right, and lacks this permission already.
+    zk.ok("acl remove -R /a ip:10.0.0.1:w");
+    assert_eq!(acl_of(&server, "/a/b"), ["world:anyone:ra", "ip:10.0.0.1:r"]);
+
+    zk.ok("acl remove -f -R /a ip:10.0.0.1:r ip:10.0.0.2:r");
+
+    assert_eq!(acl_of(&server, "/a/b"), ["world:anyone:ra"]);
 }
 
 fn start_keeper(version: Version) -> (TestServer, Zk) {
@@ -175,12 +177,13 @@ fn start_fixed_keeper() -> (TestServer, Proxy, Zk) {
 }
 
 #[test]
-fn acl_set_only_warns_if_no_trial_shows_whether_keeper_drops_the_open_entry() {
+fn acl_set_needs_confirmation_if_no_trial_shows_whether_keeper_drops_the_open_entry() {
     let (server, _proxy, zk) = start_fixed_keeper();
     zk.ok("create -p /t/a");
     let set = |target: &str| zk.run(&format!("{AUTH_AS_SUPER} acl set {target} world:anyone:cdrwa ip:10.0.0.1:r"));
 
-    set("/t/a").warns(&["drops world:anyone:cdrwa", "cannot test"]);
+    set("/t/a").fails(exit::USAGE, &["cannot test"]);
+    set("--yes /t/a").warns(&["drops world:anyone:cdrwa", "cannot test"]);
 
     assert_eq!(acl_of(&server, "/t/a"), ["world:anyone:cdrwa", "ip:10.0.0.1:r"]);
     // That ACL now shows that the server keeps the entry.
@@ -240,7 +243,8 @@ fn world_entries_with_fewer_permissions_are_dropped_only_by_the_old_keeper() {
         let (_keeper, zk) = start_keeper(version);
         zk.ok(&format!("{AUTH_AS_BOB} create /a --acl auth::cdrwa"));
         for perms in ["r", "w", "c", "da", "cdra", "cdrw"] {
-            let warnings = stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} acl add -n /a world:anyone:{perms}")));
+            let warnings =
+                stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} acl add --yes -n /a world:anyone:{perms}")));
 
             assert_eq!(warnings.contains("the server drops"), is_dropped, "{version:?} {perms}: {warnings}");
         }
@@ -267,7 +271,7 @@ fn one_node_of_each_new_acl_is_written_before_the_others() {
         ReplyAction::Forward
     });
 
-    let edited = Zk::on(proxy.address().to_string()).run("--json acl add -R / ip:10.0.1.1:r");
+    let edited = Zk::on(proxy.address().to_string()).run("--json acl add -R --no-preserve-root / ip:10.0.1.1:r");
 
     // The root has a fourth ACL, and its turn comes first.
     assert_eq!(json_lines(edited.stdout_text())[0]["set"], 10, "{edited}");
@@ -282,7 +286,7 @@ fn a_removal_that_locks_the_command_out_reaches_all_nodes_of_different_acls() {
             zk.ok(&format!("{AUTH_AS_BOB} create {path} --acl {bob},{}", full_access_for(other)));
         }
 
-        zk.run(&format!("{AUTH_AS_BOB} --json acl remove -R /t {bob}")).exits_with(
+        zk.run(&format!("{AUTH_AS_BOB} --json --yes acl remove -R /t {bob}")).exits_with(
             0,
             "{\"path\":\"/t\",\"set\":3}\n",
             &["need to undo it"],
@@ -335,11 +339,11 @@ fn a_dry_run_prints_the_risks_and_the_changes() {
     zk.ok("create /a/b --acl ip:127.0.0.1:ra");
 
     zk.run("acl add -Rn /a world:anyone:r").exits_with(
-        0,
+        exit::USAGE,
         "~ /a/b acl ip:127.0.0.1:ra -> ip:127.0.0.1:ra,world:anyone:r\n",
         &["/a/b is protected"],
     );
-    zk.run("acl remove -n /a/b ip:127.0.0.1:a").exits_with(
+    zk.run("acl remove --yes -n /a/b ip:127.0.0.1:a").exits_with(
         0,
         "~ /a/b acl ip:127.0.0.1:ra -> ip:127.0.0.1:r\n",
         &["need to undo it"],
@@ -369,7 +373,7 @@ fn revoking_and_granting_read_reaches_the_whole_tree() {
 
         assert_eq!(zk.json("acl remove -R /t world:anyone:r")[0]["set"], 4);
         zk.run("acl remove -R /t world:anyone:w").fails(exit::NO_AUTH, &["the nodes below it are left out"]);
-        zk.run("acl add -R /t world:anyone:rw").warns(&["cannot be checked, as those below /t"]);
+        zk.run("acl add --yes -R /t world:anyone:rw").warns(&["cannot be checked, as those below /t"]);
 
         assert_eq!(zk.ok("find /t --acl world:anyone:cdrwa").lines().count(), 4);
     });
@@ -408,7 +412,7 @@ fn after_a_lost_reply_the_acl_shows_whether_the_edit_was_applied() {
 
         // This edit makes the ACL unreadable.
         server.cut_after(OpCode::SetAcl);
-        zk.run(&format!("acl remove {option} /a world:anyone:ra")).fails(exit::CONNECTION, &["/a"]);
+        zk.run(&format!("acl remove --yes {option} /a world:anyone:ra")).fails(exit::CONNECTION, &["/a"]);
     }
 }
 

@@ -1,5 +1,5 @@
-//! Copying or importing a protected node must not expose its data. And `zk` must warn if a node
-//! loses its protection, for example because an open node overwrites it.
+//! Copying or importing a protected node must not expose its data. And `zk` needs confirmation if a
+//! node loses its protection, for example because an open node overwrites it.
 //!
 //! Suppose that eve imports `/t` and `/t/a`, whose ACLs name only bob. With that ACL on `/t`, she
 //! could not create the child. So `zk` adds a *temporary entry* for eve to the ACL, and removes it
@@ -43,9 +43,10 @@ fn nodes_whose_acls_exclude_the_importer_are_imported_in_any_order() {
     let paths = ["/", "/a", "/b"].into_iter().chain(leaves.iter().map(String::as_str)).chain(["/a/x", "/a/x/y"]);
     let export = export_of_secret_nodes(&paths.collect::<Vec<_>>());
     let import = |zk: &Zk| {
-        zk.run_with_stdin(&format!("{AUTH_AS_EVE} import /t"), export.clone()).warns(&["need to undo it"]);
+        zk.run_with_stdin(&format!("{AUTH_AS_EVE} import --yes /t"), export.clone()).warns(&["need to undo it"]);
 
-        let imported: Vec<Value> = serde_json::from_str(&zk.ok(&format!("{AUTH_AS_BOB} export --acl /t"))).unwrap();
+        let imported: Vec<Value> =
+            serde_json::from_str(&zk.ok(&format!("{AUTH_AS_BOB} export --no-counters /t"))).unwrap();
         // The other five are `/`, `/a`, `/b`, `/a/x` and `/a/x/y`.
         assert_eq!(imported.len(), leaves.len() + 5);
         // No node has lost its data, or kept eve's temporary entry.
@@ -66,7 +67,7 @@ fn the_scheme_auth_means_only_the_credentials_of_the_command() {
         // ACL of `/t/a` would name that identity too.
         let export = json!([secret_node("/"), { "path": "/a", "acl": ["auth::cdrwa"] }]);
 
-        zk.run_with_stdin("--auth digest:eve:pw import /t", export.to_string()).warns(&["need to undo it"]);
+        zk.run_with_stdin("--auth digest:eve:pw import --yes /t", export.to_string()).warns(&["need to undo it"]);
 
         assert_eq!(zk.ok("--auth digest:eve:pw acl get /t/a").trim(), full_access_for("eve"));
     });
@@ -84,7 +85,7 @@ fn an_interrupted_import_leaves_extra_access_only_for_the_importer() {
     let export = export_of_secret_nodes(&["/", "/a", "/a/b"]);
 
     let outcome = Zk::on(proxy.connect_string())
-        .run_with_stdin(&format!("{AUTH_AS_EVE} --timeout {OUTAGE_TIMEOUT} import /t"), export.clone());
+        .run_with_stdin(&format!("{AUTH_AS_EVE} --timeout {OUTAGE_TIMEOUT} import --yes /t"), export.clone());
 
     // `zk` writes the root `/t` alone first, and gets a reply to only that write. `/t` and `/t/a`
     // need a temporary entry, so that eve can create their children. The leaf `/t/a/b` needs none.
@@ -104,7 +105,7 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
     let export =
         |data, owner| json!([{ "path": "/", "data": data, "acl": [full_access_for(owner), full_access_for("app")] }]);
     // This needs no credentials: a create depends only on the parent's ACL.
-    zk.run_with_stdin("import /t", export("old", "bob").to_string()).warns(&["need to undo it"]);
+    zk.run_with_stdin("import --yes /t", export("old", "bob").to_string()).warns(&["need to undo it"]);
     let server = Arc::new(server);
     let app = full_access_for("app");
     let server_in_hook = server.clone();
@@ -117,25 +118,22 @@ fn a_user_in_both_the_old_and_the_new_acl_never_loses_access() {
         }
     });
 
-    let line = format!("{AUTH_AS_BOB} import --overwrite /t");
+    let line = format!("{AUTH_AS_BOB} import --yes --overwrite /t");
     Zk::on(proxy.connect_string()).run_with_stdin(&line, export("new", "eve").to_string()).warns(&["need to undo it"]);
 
     assert_eq!(acl_of(&server, "/t"), [full_access_for("eve"), full_access_for("app")]);
 }
 
 #[test]
-fn an_export_without_acls_warns_of_protected_nodes() {
-    on_each_server("export-warns", |zk| {
-        zk.ok("create -p /app/open");
-        // All nodes are open so far, so there is no warning.
-        zk.ok("export /app");
+fn a_plain_export_and_import_keep_a_node_protected() {
+    on_each_server("plain-export", |zk| {
+        zk.ok("create /app");
         zk.ok(&format!("create /app/key password --acl {}", full_access_for("bob")));
 
-        let stderr = stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} export /app")));
+        zk.run_with_stdin(&format!("{AUTH_AS_BOB} import /copy"), zk.ok(&format!("{AUTH_AS_BOB} export /app"))).ok();
 
-        assert!(stderr.contains("/app/key is protected") && stderr.contains("--acl"), "{stderr}");
-        // Nor is there one if the user leaves the ACLs out on purpose.
-        zk.ok(&format!("{AUTH_AS_BOB} export --no-acl /app"));
+        zk.run("get /copy/key").fails(exit::NO_AUTH, &[]);
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} get /copy/key")), "password");
     });
 }
 
@@ -148,7 +146,7 @@ fn the_example_in_the_help_keeps_nodes_protected() {
     let (arguments, _output_file) = example.split_once('>').unwrap();
 
     let export = zk.ok(&format!("{AUTH_AS_BOB} export {arguments}"));
-    zk.run_with_stdin("import /copy", export).warns(&["need to undo it"]);
+    zk.run_with_stdin("import --yes /copy", export).warns(&["need to undo it"]);
 
     zk.run("get /copy").fails(exit::NO_AUTH, &[]);
 }
@@ -180,7 +178,8 @@ fn a_concurrent_change_never_pairs_secret_data_with_an_open_acl() {
 #[test]
 fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
     let (server, zk) = server_with_super_user_and_quotas();
-    zk.ok(&format!("create -p /old/secret s --acl {} --acl world:anyone:r", full_access_for("bob")));
+    zk.ok("create /old");
+    zk.ok(&format!("create /old/secret s --acl {} --acl world:anyone:r", full_access_for("bob")));
 
     stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} mirror /old /new")));
 
@@ -190,8 +189,8 @@ fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
     // Bob can still write, so the failed mirror has not replaced his hash with the mask.
     zk.ok(&format!("{AUTH_AS_BOB} set /new/secret t"));
 
-    // An anonymous export has masked hashes. The import takes bob's real hash from the target.
-    let masked = String::from_utf8(zk.run("export --acl /old").stdout).unwrap();
+    // An anonymous export has masked hashes, so it fails. The import takes bob's real hash from the target.
+    let masked = String::from_utf8(zk.run("export /old").stdout).unwrap() + "]";
     zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /new"), masked).ok();
     assert_eq!(acl_of(&server, "/new/secret"), acl_of(&server, "/old/secret"));
 }
@@ -205,10 +204,10 @@ fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
     let proxy = proxy_with_reply_hook(server.address(), |op| {
         if op == OpCode::SetAcl { ReplyAction::DisconnectPermanently } else { ReplyAction::Forward }
     });
-    let line = format!("{AUTH_AS_EVE} --timeout {OUTAGE_TIMEOUT} import /t");
+    let line = format!("{AUTH_AS_EVE} --timeout {OUTAGE_TIMEOUT} import --yes /t");
     Zk::on(proxy.connect_string()).run_with_stdin(&line, export.clone()).fails(exit::CONNECTION, &["keep an entry"]);
 
-    let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_EVE} import --overwrite /t"), export));
+    let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_EVE} import --yes --overwrite /t"), export));
 
     // Two nodes got their final ACL in the first run: the leaf `/t/a/b` when it was created, and
     // `/t/a` from the `setACL` whose reply was lost. Eve now lacks `ADMIN` on both. She can neither
@@ -220,21 +219,27 @@ fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
 }
 
 #[test]
-fn a_command_that_opens_a_protected_node_says_so() {
-    for line in ["cp --overwrite /stage /prod", "mirror /stage /prod", "import --overwrite /prod"] {
-        let (_server, zk) = in_memory();
+fn a_command_that_opens_a_protected_node_needs_confirmation() {
+    const RISK: &str = "/prod is protected, but its new ACL grants more to all clients";
+    let upload = format!("upload --overwrite --acl world:anyone:cdrwa {} /prod", temp_folder("opening").display());
+    for line in ["cp --overwrite /stage /prod", "mirror /stage /prod", "import --overwrite /prod", &upload] {
+        let (server, zk) = in_memory();
         zk.ok("create /stage new");
         zk.ok(&format!("create /prod old --acl {}", full_access_for("bob")));
+        let before = server.dump("/prod");
+        // Early exports from Keeper have an empty ACL for an open node.
+        let run = |option| zk.run_with_stdin(&format!("{AUTH_AS_BOB} {option} {line}"), r#"[{"path":"/","acl":[]}]"#);
 
-        let stderr =
-            stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} {line}"), zk.ok("export --acl /stage")));
+        run("").fails(exit::USAGE, &[RISK, "--yes"]);
+        assert_eq!(server.dump("/prod"), before);
 
-        assert!(stderr.contains("/prod is protected, but its new ACL grants more to all clients"), "{stderr}");
+        run("--yes").warns(&[RISK]);
+        assert_eq!(acl_of(&server, "/prod"), ["world:anyone:cdrwa"]);
     }
 }
 
 #[test]
-fn import_warns_of_open_nodes_below_a_protected_parent() {
+fn import_refuses_open_nodes_below_a_protected_parent() {
     for parent_exists in [false, true] {
         let (server, zk) = server_with_super_user_and_quotas();
         if parent_exists {
@@ -242,12 +247,13 @@ fn import_warns_of_open_nodes_below_a_protected_parent() {
         }
         let export = json!([secret_node("/"), { "path": "/a" }, { "path": "/b" }]).to_string();
 
-        let stderr = stderr_of_success(zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export));
+        let before = server.dump("/");
 
-        // The export has an ACL for `/t`, but none for the children. They do not inherit it, so
-        // both are open. One warning covers them.
-        assert_eq!(acl_of(&server, "/t/a"), ["world:anyone:cdrwa"]);
-        assert_eq!(stderr.matches("/t is protected, but new nodes without an ACL are open").count(), 1, "{stderr}");
+        let outcome = zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export);
+
+        // The export has an ACL for `/t`, but none for the children, which do not inherit it.
+        outcome.fails(exit::USAGE, &["/t/a: the new node would be open", "/t is private"]);
+        assert_eq!(server.dump("/"), before);
     }
 }
 
@@ -279,7 +285,7 @@ fn overwriting_a_read_only_node_never_shows_its_secret_to_other_clients() {
         });
         let export = json!([{ "path": "/", "data": new_data, "acl": [new_acl] }]).to_string();
 
-        let line = format!("{AUTH_AS_BOB} import --overwrite /t");
+        let line = format!("{AUTH_AS_BOB} import --yes --overwrite /t");
         stderr_of_success(Zk::on(proxy.connect_string()).run_with_stdin(&line, export));
 
         let reads = Vec::from_iter(reads.try_iter());
@@ -299,24 +305,6 @@ fn with_kafkas_acl_a_node_below_an_unreadable_parent_is_private() {
     stderr_of_success(zk.run(&format!("{AUTH_AS_BOB} --client-config {kafka} create /inbox/new secret")));
 
     assert_eq!(acl_of(&server, "/inbox/new"), [full_access_for("bob")]);
-}
-
-#[test]
-fn an_export_warns_of_a_node_whose_acl_it_cannot_read() {
-    let (server, zk) = in_memory();
-    zk.ok("create -p /t/a");
-    // The export reads the ACLs after all data, and that of `/t` first.
-    let mut other_client = Some(zk);
-    let proxy = proxy_with_reply_hook(server.address(), move |op| {
-        if let Some(zk) = other_client.take_if(|_| op == OpCode::GetAcl) {
-            zk.set_irreversible_acl("/t/a", "world:anyone:c");
-        }
-        ReplyAction::Forward
-    });
-
-    let stderr = stderr_of_success(Zk::on(proxy.connect_string()).run("export /t"));
-
-    assert!(stderr.contains("/t/a may be protected"), "{stderr}");
 }
 
 #[test]

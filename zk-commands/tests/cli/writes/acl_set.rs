@@ -9,7 +9,7 @@
 use super::*;
 
 #[test]
-fn without_a_terminal_each_risk_is_only_a_warning() {
+fn without_a_terminal_each_risk_needs_the_yes_option() {
     on_each_server("acl-risks", |zk| {
         zk.ok("create -p /t/open");
         for name in ["a", "b", "c", "d"] {
@@ -17,17 +17,22 @@ fn without_a_terminal_each_risk_is_only_a_warning() {
         }
         let set = |line: &str| zk.run(&format!("{AUTH_AS_BOB} acl set {line}"));
 
-        // Opening protected nodes warns. `/t/d` is opened first, so the "2 other nodes" of the
-        // second warning are `/t/b` and `/t/c`.
-        set("/t/d auth::cdrwa,world:anyone:r").warns(&["/t/d is protected"]);
-        set("-R /t auth::cdrwa,world:anyone:r").warns(&["/t/a is protected", "2 other nodes"]);
+        let assert_needs_yes = |line: &str, risks: &[&str]| {
+            let acls = || zk.ok(&format!("{AUTH_AS_BOB} acl get -R /t"));
+            let before = acls();
+            set(line).fails(exit::USAGE, &[risks, &["--yes", "nothing was changed"]].concat());
+            assert_eq!(acls(), before);
+            set(&format!("--yes {line}")).warns(risks);
+        };
+
+        // `/t/d` is opened first, so the "2 other nodes" are `/t/b` and `/t/c`.
+        assert_needs_yes("/t/d auth::cdrwa,world:anyone:r", &["/t/d is protected"]);
+        assert_needs_yes("-R /t auth::cdrwa,world:anyone:r", &["/t/a is protected", "2 other nodes"]);
         assert_eq!(zk.ok("get /t/c"), "key");
         // There is no risk in opening nodes that are already open, or in protecting them again.
         set("-R /t auth::cdrwa,world:anyone:r").ok();
         set(&format!("-R /t {}", full_access_for("bob"))).ok();
-        // The other two risks: the whole tree, and bob locking himself out.
-        set("-R / auth::cdrwa").warns(&["the whole tree"]);
-        set(&format!("-R /t {}", full_access_for("eve"))).warns(&["need to undo it"]);
+        assert_needs_yes(&format!("-R /t {}", full_access_for("eve")), &["need to undo it"]);
         assert_eq!(zk.ok(&format!("{AUTH_AS_EVE} get /t/c")), "key");
     });
 }
@@ -38,10 +43,10 @@ fn on_a_terminal_the_user_is_asked_once_before_any_change() {
         return;
     }
     let (server, zk) = in_memory();
-    // Replacing `a` with `r` has two risks: all clients gain `READ`, and the caller loses `ADMIN`.
-    // One question covers both.
-    zk.ok("create /a --acl world:anyone:a");
-    for (answer, acl) in [("n\n", "world:anyone:a"), ("y\n", "world:anyone:r")] {
+    // The change has two risks: all clients gain `READ`, and the caller loses `ADMIN`. One question
+    // covers both.
+    zk.ok("create /a --acl ip:127.0.0.1:a");
+    for (answer, acl) in [("n\n", "ip:127.0.0.1:a"), ("y\n", "world:anyone:r")] {
         let shown = type_into(&zk.command(&["acl", "set", "/a", "world:anyone:r"]), answer);
 
         assert!(shown.contains("/a is protected") && shown.contains("undo it. Go on?"), "{shown}");
@@ -70,12 +75,12 @@ fn a_caller_with_only_admin_can_make_a_tree_readable_again() {
         zk.run_with_stdin("shell", "create -p /t/a/b/c\ncreate /t/d\nacl set -R /t world:anyone:a").ok();
         // The caller now lacks `READ`. An ACL for eve would not let it list the children either, so
         // nothing is changed.
-        zk.run(&format!("acl set -R /t {}", full_access_for("eve")))
+        zk.run(&format!("acl set --yes -R /t {}", full_access_for("eve")))
             .fails(exit::NO_AUTH, &["0 nodes have the new ACL"]);
 
         // This ACL grants `READ`, so `zk` can set a node and then list its children. It reaches all
         // five nodes that way.
-        let outcome = zk.run("--json acl set -R /t world:anyone:cdrwa");
+        let outcome = zk.run("--json --yes acl set -R /t world:anyone:cdrwa");
 
         assert_eq!(json_lines(outcome.stdout_text())[0]["set"], 5);
         // Before the change, `zk` could not see below `/t`. So it warns that it may open nodes
@@ -114,7 +119,7 @@ fn acl_set_continues_after_a_disconnect() {
         zk.ok("create -p /a/b/c");
         server.cut_after(OpCode::SetAcl);
 
-        let outcome = zk.run(&format!("acl set {option} /a {acl}"));
+        let outcome = zk.run(&format!("acl set --yes {option} /a {acl}"));
 
         assert_eq!(outcome.code, Some(code), "{outcome}");
         assert_eq!(server.dump("/a").iter().filter(|node| acl_of(&server, &node.path) == [acl]).count(), changed_nodes);
@@ -156,7 +161,7 @@ fn a_node_whose_reply_was_lost_does_not_count_as_skipped() {
         zk.ok(&format!("create /a --acl {old}"));
         server.cut_after(OpCode::SetAcl);
 
-        let outcome = zk.run(&format!("--json acl set -R /a {new}"));
+        let outcome = zk.run(&format!("--json --yes acl set -R /a {new}"));
 
         assert_eq!(acl_of(&server, "/a").join(","), new);
         assert_eq!(outcome.code, Some(code), "{outcome}");
@@ -175,7 +180,7 @@ fn writes_in_flight_at_a_disconnect_are_all_counted() {
 
     // This ACL removes the caller's `ADMIN`, so an applied write fails when it is resent. It keeps
     // `READ`, so `zk` can still confirm the write for `/a` and each of its 300 children.
-    let outcome = zk.run(&format!("--json acl set -R /a {} world:anyone:r", full_access_for("bob")));
+    let outcome = zk.run(&format!("--json --yes acl set -R /a {} world:anyone:r", full_access_for("bob")));
 
     assert_eq!(outcome.code, Some(0), "{outcome}");
     assert_eq!(json_lines(outcome.stdout_text())[0]["set"], json!(301), "{outcome}");

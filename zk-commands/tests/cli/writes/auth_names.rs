@@ -47,7 +47,8 @@ fn a_digest_user_with_its_password_is_not_the_sasl_user_of_that_name() {
     let server = TestServer::builder().sasl_user("bob", "pw").start().unwrap();
     let zk = Zk::on(server.connect_string());
     let options = format!("--sasl digest-md5:bob:pw {AUTH_AS_BOB}");
-    assert!(stderr_of_success(zk.run(&format!("{options} create /a --acl auth:bob:pw:cdrwa"))).contains(IGNORED));
+    zk.run(&format!("{options} create /a --acl auth:bob:pw:cdrwa")).fails(exit::USAGE, &[IGNORED]);
+    zk.ok(&format!("{options} create /a --acl auth::cdrwa"));
 
     zk.ok(&format!("{options} acl remove /a auth:bob:pw:cdrwa"));
 
@@ -70,21 +71,27 @@ fn other_commands_refuse_different_permissions_for_different_users() {
 }
 
 #[test]
-fn the_same_permissions_may_be_split_over_several_entries() {
+fn a_file_may_split_the_same_permissions_over_several_entries() {
     let (_server, zk) = in_memory();
+    let export = json!([{ "path": "/", "acl": ["auth:bob:pw:r", "auth:bob:pw:w", "auth:eve:pw:rw"] }]);
 
-    let outcome = zk.run(&format!("{BOTH} create /a --acl auth:bob:pw:r,auth:bob:pw:w,auth:eve:pw:rw"));
-
-    outcome.exits_with(0, "/a\n", &[IGNORED]);
+    zk.run_with_stdin(&format!("{BOTH} import /a"), export.to_string()).warns(&[IGNORED]);
 }
 
 #[test]
-fn other_commands_warn_unless_the_name_is_their_only_credential() {
+fn other_commands_refuse_a_name_unless_it_is_their_only_credential() {
     let (server, zk) = in_memory();
     for (credentials, users) in [(AUTH_AS_BOB, &["bob"][..]), (AUTH_AS_EVE, &["eve"]), (BOTH, &["bob", "eve"])] {
         for line in lines_that_send("auth:bob:pw:cdrwa", "auth-warned") {
-            let stderr = stderr_of_success(zk.run(&format!("{credentials} {line}")));
+            let outcome = zk.run(&format!("{credentials} {line}"));
 
+            // A stored file must stay usable, so `import` only warns.
+            if users != ["bob"] && !line.starts_with("import") {
+                outcome.fails(exit::USAGE, &[IGNORED]);
+                assert!(server.get("/a").is_none());
+                continue;
+            }
+            let stderr = stderr_of_success(outcome);
             assert_eq!(stderr.contains(IGNORED), users != ["bob"], "{stderr}");
             assert_eq!(acl_of(&server, "/a"), Vec::from_iter(users.iter().copied().map(full_access_for)));
             zk.ok("rm /a");
@@ -122,7 +129,8 @@ fn a_client_certificate_is_an_identity_of_its_own() {
     let run = |line: &str| zk.run(&format!("{options} {line}"));
 
     run("create /a --acl auth:bob:pw:ra,auth:CN=app:r").fails(exit::USAGE, &[IGNORED]);
-    run("create /a --acl auth:bob:pw:ra").exits_with(0, "/a\n", &[IGNORED]);
+    run("create /a --acl auth:bob:pw:ra").fails(exit::USAGE, &[IGNORED]);
+    run("create /a --acl auth::ra").ok();
     run("acl add /a auth:bob:pw:cdw auth:x509:CN=app:w").ok();
     run("acl remove /a auth:CN=app:a").ok();
     run("acl add /a auth:CN=other:r").fails(exit::USAGE, &["names others"]);

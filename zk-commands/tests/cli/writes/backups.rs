@@ -13,7 +13,7 @@ fn an_import_guesses_counters_from_sequence_numbers_but_not_from_hashes_or_times
         next: u32,
     }
     let (_server, zk) = in_memory();
-    // A plain export has no counters, so the import guesses them from the last ten digits of the
+    // If an export has no counters, the import guesses them from the last ten digits of the
     // children's names. `next` is the parent's counter after the import.
     let cases = [
         // These end in 5, 42 and 12,000, which are plausible sequence numbers.
@@ -33,19 +33,19 @@ fn an_import_guesses_counters_from_sequence_numbers_but_not_from_hashes_or_times
     )
     .ok();
 
-    let stderr = stderr_of_success(zk.run_with_stdin("import /u", zk.ok("export /t")));
+    let stderr = stderr_of_success(zk.run_with_stdin("import /u", zk.ok("export --no-counters /t")));
 
     assert!(stderr.contains("times or hashes") && stderr.lines().count() == 1, "{stderr}");
     for Case { parent, next, .. } in cases {
-        assert_eq!(zk.ok(&format!("create -s /u/{parent}/")), format!("/u/{parent}/{next:010}\n"));
+        assert_eq!(zk.ok(&format!("create --sequential /u/{parent}/")), format!("/u/{parent}/{next:010}\n"));
     }
 }
 
 #[test]
-fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
+fn an_export_keeps_the_counter_of_a_drained_queue() {
     let check_export_and_import = |zk: &Zk| {
         create_queues_and_phone_number(zk);
-        assert_plain_export_warns_about_counters(zk);
+        assert_export_without_counters_warns_of_a_wrong_guess(zk);
         assert_exported_counters_are_restored(zk);
     };
     on_each_server("counters", check_export_and_import);
@@ -61,7 +61,7 @@ fn an_export_keeps_the_counter_of_a_drained_queue_or_says_that_it_is_lost() {
 /// | `r`, a queue in use | 2 | `0000000001` |
 /// | `phones` | 1 | `0987654321`, which only looks like a sequence number |
 fn create_queues_and_phone_number(zk: &Zk) {
-    let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000 /t/q/0000000001\n";
+    let drained = "create -p -s /t/q/\ncreate -s /t/q/\nrm /t/q/0000000000\nrm /t/q/0000000001\n";
     let in_use = "create -p -s /t/r/\ncreate -s /t/r/\nrm /t/r/0000000000\n";
     let phone_number = "create -p /t/phones/0987654321\n";
     // The export computes a counter from `cversion`, which ClickHouse Keeper also raises when a
@@ -70,26 +70,22 @@ fn create_queues_and_phone_number(zk: &Zk) {
     zk.run_with_stdin("shell", [drained, in_use, phone_number, sets].concat()).ok();
 }
 
-/// A plain export has no counters, so it warns of those that an import would guess wrongly.
-fn assert_plain_export_warns_about_counters(zk: &Zk) {
-    let plain = zk.run("export /t");
+fn assert_export_without_counters_warns_of_a_wrong_guess(zk: &Zk) {
+    let export = zk.run("export --no-counters /t");
 
-    assert!(!plain.stdout_text().contains("counter"));
-    assert_eq!(plain.stdout_text(), zk.run("export --no-counters /t").stdout_text());
+    assert!(!export.stdout_text().contains("counter"));
     // Taken for a sequence number, the phone number needs too many steps.
-    assert!(plain.stderr.contains("/t/phones: an import skips this counter"), "{plain}");
-    // The remaining child of `/t/r` reveals its counter, but `/t/q` has no child left.
-    assert!(stderr_of_success(plain).starts_with("zk: 1 counter is lost, that of /t/q: "));
+    assert!(stderr_of_success(export).contains("/t/phones: an import skips this counter"));
 }
 
 fn assert_exported_counters_are_restored(zk: &Zk) {
     // The only warning is that an import does not restore the data version of `/t/r`.
-    let backup = zk.run("export --counters /t").ok_with_version_note();
+    let backup = zk.run("export /t").ok_with_version_note();
     zk.run_with_stdin("import /u", backup).ok();
 
     // Each counter is the number of children ever created under the original.
     for (parent, next) in [("/u", 3), ("/u/q", 2), ("/u/r", 2), ("/u/phones", 1)] {
-        assert_eq!(zk.ok(&format!("create -s {parent}/")), format!("{parent}/{next:010}\n"));
+        assert_eq!(zk.ok(&format!("create --sequential {parent}/")), format!("{parent}/{next:010}\n"));
     }
 }
 
@@ -110,7 +106,7 @@ fn with_lock_and_queue(lock_counter: i32) -> (TestServer, Zk) {
     zk.run_with_stdin("shell", "create -p /t/lock\ncreate /t/q").ok();
     server.set_sequence("/t/lock", lock_counter);
     server.set_sequence("/t/q", 9);
-    zk.ok("create -s /t/q/item-");
+    zk.ok("create --sequential /t/q/item-");
     (server, zk)
 }
 
@@ -125,7 +121,7 @@ fn a_counter_above_the_step_limit_is_reported_by_the_export_and_skipped_by_the_i
     assert!(stderr_of_success(exported).starts_with("zk: /t/lock: an import skips this counter"));
     // The message explains the limit: each step sends two events to every recursive watcher.
     imported.fails(exit::COUNTER_SKIPPED, &["/u/lock: counter skipped", "0 instead of 1000100", "two events"]);
-    assert_eq!(zk.ok("create -s /u/q/"), "/u/q/0000000010\n");
+    assert_eq!(zk.ok("create --sequential /u/q/"), "/u/q/0000000010\n");
 }
 
 #[test]
@@ -141,7 +137,10 @@ fn an_import_restores_counters_of_nonempty_nodes_first_and_the_rest_in_a_second_
         .fails(exit::COUNTER_SKIPPED, &["/u/lock: counter skipped", advice]);
     zk.run_with_stdin(&format!("import /u {advice}"), backup).ok();
 
-    assert_eq!(zk.ok("create -s /u/lock/") + &zk.ok("create -s /u/q/"), "/u/lock/0000000005\n/u/q/0000000010\n");
+    assert_eq!(
+        zk.ok("create --sequential /u/lock/") + &zk.ok("create --sequential /u/q/"),
+        "/u/lock/0000000005\n/u/q/0000000010\n"
+    );
 }
 
 #[test]
@@ -186,7 +185,7 @@ fn an_export_names_the_options_that_its_import_needs() {
     ] {
         let exported = zk.run(&format!("--max-size 2M export --acl {path}"));
 
-        zk.run_with_stdin(&format!("{option} {value} import {path}-copy"), exported.stdout_text()).ok_but_for_lockout();
+        zk.run_with_stdin(&format!("{option} {value} import {path}-copy"), exported.stdout_text()).ok();
         assert!(stderr_of_success(exported).contains(option), "{path}");
     }
 }
@@ -202,7 +201,7 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
         let export_before_changes = zk.ok("export --acl --counters /t");
         zk.run_with_stdin("shell", "set /t/brokers/seqid ''\nset /t/config ''\nquota /t/brokers --nodes 9").ok();
 
-        for option in ["--acl", "--counters"] {
+        for option in ["", "--no-acl", "--no-counters"] {
             let stderr = stderr_of_success(zk.run(&format!("export {option} /t")));
 
             assert!(stderr.contains("/t/brokers/seqid: an import does not restore the data version"), "{stderr}");
@@ -212,8 +211,8 @@ fn a_backup_names_the_versions_and_quotas_that_it_lacks() {
         }
         // Only data versions and a quota have changed. An export has neither, so it is the same.
         assert_eq!(zk.run("export --acl --counters /t").stdout_text(), export_before_changes);
-        // A plain export prints no such note.
-        zk.ok("export /t");
+        // An export of only the data prints no such note.
+        zk.ok("export --no-acl --no-counters /t");
         assert!(
             !stderr_of_success(zk.run("export --acl /t/brokers/seqid")).contains("quota"),
             "the export must not report the quota of an ancestor"
@@ -237,7 +236,7 @@ fn export_with_acls(log_acl: &[&str], other_acl: &str) -> String {
 
 /// Imports all three nodes, with too few steps for the counter. Returns standard error.
 fn import_as_eve_skipping_counter(server: &TestServer, zk: &Zk, export: &str) -> String {
-    let outcome = zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --max-counter-steps 5"), export);
+    let outcome = zk.run_with_stdin(&format!("import --yes /t {AUTH_AS_EVE} --max-counter-steps 5"), export);
     assert_eq!(outcome.code, Some(exit::COUNTER_SKIPPED), "{outcome}");
     assert_eq!(server.dump("/t").len(), 3);
     outcome.stderr
@@ -264,10 +263,10 @@ fn import_warns_early_if_a_second_run_needs_other_credentials() {
         let stderr = import_as_eve_skipping_counter(&server, &zk, &export);
 
         assert!(stderr.starts_with("zk: warning: ") && stderr.contains(CREDENTIALS_ADVICE), "{export}: {stderr}");
-        let rerun_by_eve = zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --overwrite"), export.as_str());
+        let rerun_by_eve = zk.run_with_stdin(&format!("import --yes /t {AUTH_AS_EVE} --overwrite"), export.as_str());
         assert_ne!(rerun_by_eve.code, Some(0), "{export}");
         stderr_of_success(zk.run_with_stdin(&format!("import /t {AUTH_AS_BOB} --overwrite"), export));
-        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create -s /t/log/")), "/t/log/0000000020\n");
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create --sequential /t/log/")), "/t/log/0000000020\n");
     }
 }
 
@@ -287,8 +286,8 @@ fn import_does_not_warn_if_the_same_credentials_suffice_for_a_second_run() {
         let stderr = import_as_eve_skipping_counter(&server, &zk, &export);
 
         assert!(!stderr.contains("finishing it later") && !stderr.contains(CREDENTIALS_ADVICE), "{export}: {stderr}");
-        stderr_of_success(zk.run_with_stdin(&format!("import /t {AUTH_AS_EVE} --overwrite"), export));
-        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create -s /t/log/ --acl {OPEN}")), "/t/log/0000000020\n");
+        stderr_of_success(zk.run_with_stdin(&format!("import --yes /t {AUTH_AS_EVE} --overwrite"), export));
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create --sequential /t/log/ --acl {OPEN}")), "/t/log/0000000020\n");
     }
 }
 
@@ -308,16 +307,19 @@ fn import_warns_if_an_existing_acl_blocks_a_second_run() {
 }
 
 #[test]
-fn an_import_warns_if_it_restores_acls_that_lock_the_caller_out() {
+fn an_import_needs_confirmation_to_restore_acls_that_lock_the_caller_out() {
     let (_server, zk) = in_memory();
     zk.ok(&format!("{AUTH_AS_EVE} create /t --acl auth::cdrwa"));
     zk.ok(&format!("{AUTH_AS_EVE} create /t/a --acl auth::cdrwa"));
     let backup = zk.ok(&format!("{AUTH_AS_EVE} export --acl /t"));
-    zk.run(&format!("{AUTH_AS_EVE} acl set -R /t {}", full_access_for("bob"))).warns(&["need to undo it"]);
+    zk.run(&format!("{AUTH_AS_EVE} acl set --yes -R /t {}", full_access_for("bob"))).warns(&["need to undo it"]);
     let import = |line: &str| zk.run_with_stdin(line, backup.as_str());
 
     for (options, path) in [("--overwrite --dry-run", "/t"), ("--overwrite", "/t"), ("", "/new")] {
-        let warnings = stderr_of_success(import(&format!("{AUTH_AS_BOB} import {options} {path}")));
+        let refused = import(&format!("{AUTH_AS_BOB} import {options} {path}"));
+        assert!(refused.code == Some(exit::USAGE) && refused.stderr.contains("--yes"), "{refused}");
+
+        let warnings = stderr_of_success(import(&format!("{AUTH_AS_BOB} import --yes {options} {path}")));
 
         for part in [&format!("warning: in the new ACL of {path},"), "need to undo it", "1 other node"] {
             assert!(warnings.contains(part), "{options}: {warnings}");

@@ -38,7 +38,8 @@ fn a_dry_import_prints_each_kind_of_change() {
 #[test]
 fn a_dry_acl_set_prints_changes_risks_and_skipped_nodes() {
     on_each_server("dry-acl", |zk| {
-        zk.ok("create -p /t/same --acl world:anyone:ra");
+        zk.ok("create /t");
+        zk.ok("create /t/same --acl world:anyone:ra");
         zk.ok("create /t/fixed --acl world:anyone:r");
         zk.ok(&format!("{AUTH_AS_BOB} create /t/own --acl auth::cdrwa"));
         let acls = || zk.ok(&format!("{AUTH_AS_BOB} --json acl get -R /t"));
@@ -50,7 +51,12 @@ fn a_dry_acl_set_prints_changes_risks_and_skipped_nodes() {
         // `/t/same` has the new ACL already. `/t/fixed` is skipped, because its ACL lacks `a`, the
         // permission to change it. The risk is `/t/own`: it "is protected" now, and the new ACL
         // would open it to all clients.
-        set("-R /t").exits_with(exit::NO_AUTH, &format!("{root}{own}"), &["/t/fixed: permission", "is protected"]);
+        set("-R /t").exits_with(exit::USAGE, &format!("{root}{own}"), &["is protected", "--yes"]);
+        set("--yes -R /t").exits_with(
+            exit::NO_AUTH,
+            &format!("{root}{own}"),
+            &["/t/fixed: permission", "is protected"],
+        );
         assert_eq!(set("/t --version 0").ok(), root);
         set("/t --version 1").fails(exit::CONFLICT, &[]);
         set("/t/fixed").fails(exit::NO_AUTH, &[]);

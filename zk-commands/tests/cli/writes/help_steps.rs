@@ -39,7 +39,7 @@ fn a_move_stops_if_another_program_uses_the_target() {
 
     let outcome = run_step_of_move(1, &old, &new);
 
-    assert!(outcome.code != Some(0) && outcome.stderr.contains("--max-deletes"), "{outcome}");
+    assert!(outcome.code != Some(0) && outcome.stderr.contains("only the target has /other"), "{outcome}");
     assert_eq!(new.ok("ls /"), "other\nzookeeper\n");
 }
 
@@ -55,7 +55,7 @@ fn a_failed_export_does_not_replace_the_backup() {
     let (_server, zk) = in_memory();
     zk.ok(&format!("{AUTH_AS_BOB} create /secret --acl auth::cdrwa"));
     let folder = empty_folder("help-backup");
-    let back_up = format!("cd '{}' && {}", folder.display(), help_line("export", "zk export --acl --counters / "));
+    let back_up = format!("cd '{}' && {}", folder.display(), help_line("export", "zk export / "));
     zk.run_in_bash(&format!("export ZK_AUTH=digest:bob:pw; {back_up}")).ok();
 
     zk.run_in_bash(&back_up).fails(exit::NO_AUTH, &["/secret"]);

@@ -39,23 +39,23 @@ fn the_joined_exports_of_each_release_are_imported() {
     }
 }
 
-/// An export normally warns that an import does not restore data versions. `zk` omits this note if
-/// stderr and stdout go to the same place. Nearly every tree has a version above 0, so the note
-/// would make nearly every joined export invalid JSON for other tools.
+/// An export normally warns that an import does not restore data versions. `zk` omits all notes if
+/// stderr and stdout go to the same place, because they would make the file invalid JSON.
 #[test]
-fn joined_outputs_omit_the_advice_on_versions() {
+fn joined_outputs_get_no_notes() {
     let (_server, zk) = in_memory();
     // The `set` gives `/t` a data version other than 0.
     zk.run_with_stdin("shell", "create /t\nset /t new").ok();
-    let snapshot = format!("snapshot --export --counters '{}'", crate::server_files::fixture_dir("3.9.3"));
-    for line in ["export --acl /t", &snapshot] {
+    let snapshot = format!("snapshot --export '{}'", crate::server_files::fixture_dir("3.9.3"));
+    for line in ["export /t", &snapshot] {
         let separate = zk.run_in_bash(&format!("zk {line}")).ok_with_version_note();
 
         let joined = zk.run_in_bash(&format!("zk {line} 2>&1")).ok();
 
-        // Other notes may precede the JSON, but none follows it.
-        assert!(joined.ends_with(&separate) && !joined.contains("data version"), "{joined}");
+        assert_eq!(without_slow_connect_notes(&joined), separate);
     }
+    let _owner = zk.hold_ephemeral("/t/member");
+    assert!(zk.run_in_bash("zk export /t 2>&1").ok().ends_with("]\n"));
 }
 
 /// `zk` cannot tell if another program joins its outputs later.
@@ -74,18 +74,6 @@ fn the_advice_on_versions_is_removed_within_a_line_and_after_the_export() {
 
         assert_eq!(zk.ok(&format!("get /{at}")), "new");
     }
-}
-
-#[test]
-fn an_import_repeats_the_warnings_of_a_joined_export() {
-    let (_server, zk) = in_memory();
-    // A plain export loses two things here, and warns of both: the ACL of `/t/a`, and the sequence
-    // counter of `/t/q`, which its deleted child has advanced.
-    zk.run_with_stdin("shell", "create -p /t/a x --acl world:anyone:ra\ncreate -p -s /t/q/\nrm /t/q/0000000000").ok();
-
-    zk.run_in_bash("zk export /t 2>&1 | zk import /u").warns(&["/t/a is protected", "counter is lost"]);
-
-    assert_eq!(zk.ok("get /u/a"), "x");
 }
 
 #[test]
@@ -136,7 +124,8 @@ fn data_that_looks_like_a_note_is_kept() {
 fn a_failed_truncated_or_ambiguous_export_is_refused() {
     let (server, zk) = in_memory();
     // This ACL lacks the read permission, so the export of `/t` fails.
-    zk.ok("create -p /t/unreadable --acl world:anyone:a");
+    zk.ok("create /t");
+    zk.ok("create /t/unreadable --acl world:anyone:a");
 
     zk.run_in_bash("zk export /t 2>&1 | zk import /u").fails(exit::ERROR, &[EXPORT_FAILED]);
     // The closing `]` is missing.

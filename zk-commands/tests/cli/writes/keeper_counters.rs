@@ -31,7 +31,7 @@ impl Migration {
 
     #[track_caller]
     fn assert_counter(&self, expected: i32) {
-        assert_eq!(self.on_target.ok("create -s /q/n-"), format!("/q/n-{expected:010}\n"));
+        assert_eq!(self.on_target.ok("create --sequential /q/n-"), format!("/q/n-{expected:010}\n"));
     }
 }
 

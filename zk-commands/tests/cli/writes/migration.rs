@@ -40,12 +40,12 @@ fn sequence_numbers_continue_in_a_copy() {
 
         for copy in ["/mirrored", "/copied", "/imported"] {
             assert_eq!(zk.ok(&format!("diff /old {copy}")), "");
-            assert_eq!(zk.ok(&format!("create -s {copy}/log/e-")), format!("{copy}/log/e-0000000006\n"));
+            assert_eq!(zk.ok(&format!("create --sequential {copy}/log/e-")), format!("{copy}/log/e-0000000006\n"));
         }
         // The export had no counters, and `ids` has no child from which the import could infer one.
         // So `/imported/ids` restarts at 0, and only the other two copies are checked.
         for copy in ["/mirrored", "/copied"] {
-            assert_eq!(zk.ok(&format!("create -s {copy}/ids/id-")), format!("{copy}/ids/id-0000000006\n"));
+            assert_eq!(zk.ok(&format!("create --sequential {copy}/ids/id-")), format!("{copy}/ids/id-0000000006\n"));
         }
     });
 }
@@ -85,7 +85,7 @@ fn a_counter_that_would_take_too_long_is_refused() {
     server.set_sequence("/old/ids", 2000);
     zk.run("mirror /old /a --max-counter-steps 2002").fails(exit::ERROR, &["/a/ids"]);
     stderr_of_success(zk.run("mirror /old /a --max-counter-steps 2003"));
-    assert_eq!(zk.ok("create -s /a/ids/id-"), "/a/ids/id-0000002000\n");
+    assert_eq!(zk.ok("create --sequential /a/ids/id-"), "/a/ids/id-0000002000\n");
 }
 
 #[test]
@@ -116,20 +116,20 @@ fn trees_move_between_keeper_and_zookeeper_with_acls_and_counters() {
         let export = on_keeper.run("export --acl --no-counters /old").ok_with_version_note();
         zk.run_with_stdin("import /imported", export).ok();
         // Keeper reports an open ACL as an empty one, so an import must treat `[]` as open.
-        zk.run_with_stdin("import /empty-acl", r#"[{"path":"/","acl":[]}]"#).warns(&["open to all clients"]);
+        zk.run_with_stdin("import /empty-acl", r#"[{"path":"/","acl":[]}]"#).ok();
         on_keeper.ok("cp -r /old /copy");
 
         for path in ["/new/log", "/imported/log", "/empty-acl"] {
             assert_eq!(acl_of(&zookeeper, path), ["world:anyone:cdrwa"]);
         }
         assert_eq!(on_keeper.ok("acl get /copy"), "world:anyone:cdrwa\n");
-        assert_eq!(zk.ok("create -s /new/log/e-"), "/new/log/e-0000000006\n");
+        assert_eq!(zk.ok("create --sequential /new/log/e-"), "/new/log/e-0000000006\n");
 
         // That create has raised the counter to 7. Delete the child, so that mirroring back to
         // Keeper has to advance the counter without it.
         zk.ok("rm /new/log/e-0000000006");
-        stderr_of_success(zk.run(&format!("mirror /new /old --other {}", keeper.connect_string())));
-        assert_eq!(on_keeper.ok("create -s /old/log/e-"), "/old/log/e-0000000007\n");
+        stderr_of_success(zk.run(&format!("mirror --delete /new /old --other {}", keeper.connect_string())));
+        assert_eq!(on_keeper.ok("create --sequential /old/log/e-"), "/old/log/e-0000000007\n");
     }
 }
 
@@ -170,7 +170,7 @@ fn quotas_are_compared_and_copied_with_their_protection() {
 /// quota, so `mirror` must refuse before it copies anything.
 fn assert_mirror_refuses_a_quota_on_the_root(zk: &Zk) {
     let (empty, _) = in_memory();
-    zk.run(&format!("-s {}/app/jobs mirror / / --other {}", zk.servers(), empty.connect_string()))
+    zk.run(&format!("-s {}/app/jobs mirror / / --no-preserve-root --other {}", zk.servers(), empty.connect_string()))
         .fails(exit::USAGE, &["--no-quotas"]);
     assert!(empty.get("/x").is_none());
 }
@@ -200,7 +200,7 @@ fn commands_for_trees_check_hard_quotas_before_they_write() {
         zk.ok("cp -r /big /q/copy");
         zk.run_with_stdin("import --overwrite /q/copy", export).ok();
         zk.run_with_stdin("multi", "delete /big/0\ncreate /big/new 12345\n").ok();
-        stderr_of_success(zk.run("mirror /big /q/copy"));
+        stderr_of_success(zk.run("mirror --delete /big /q/copy"));
     });
 }
 

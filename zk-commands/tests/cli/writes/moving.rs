@@ -38,7 +38,7 @@ fn mv_keeps_acls_and_counters_and_is_atomic_if_it_fits_one_request() {
         // `on_each_server` uses a chroot, so `/zookeeper` is not listed.
         assert_eq!(zk.ok("ls /"), "c\n");
         assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} export --acl --counters /c")), export);
-        assert_eq!(zk.ok("create -s /c/q/n-"), "/c/q/n-0000000001\n");
+        assert_eq!(zk.ok("create --sequential /c/q/n-"), "/c/q/n-0000000001\n");
     });
 }
 

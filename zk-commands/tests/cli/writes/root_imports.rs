@@ -1,8 +1,6 @@
-//! Imports at `/` of a file whose root is protected.
+//! Imports at `/` of a file whose root is protected, or has data.
 
 use super::*;
-
-const OPEN_ROOT_WARNING: &str = "warning: /: the root keeps its data and its open ACL, so any client can delete";
 
 fn import_as_bob(zk: &Zk, arguments: &str) -> Outcome {
     let nodes = ["/", "/secret"].map(|path| json!({ "path": path, "acl": [full_access_for("bob")] }));
@@ -10,45 +8,44 @@ fn import_as_bob(zk: &Zk, arguments: &str) -> Outcome {
 }
 
 #[test]
-fn a_root_that_stays_open_causes_a_warning_and_overwrite_protects_it() {
+fn a_root_that_would_stay_open_is_a_conflict() {
     on_each_server("open-root", |zk| {
-        import_as_bob(zk, "/").warns(&[OPEN_ROOT_WARNING, "--overwrite"]);
-        zk.ok("rm /secret");
+        import_as_bob(zk, "/").fails(exit::CONFLICT, &["another ACL for the root", "--overwrite", "--keep-root"]);
+        zk.run("get /secret").fails(exit::NO_NODE, &[]);
 
-        import_as_bob(zk, "--overwrite /").ok();
+        for options in ["--keep-root", "--keep-root --overwrite --no-preserve-root", "--no-acl"] {
+            import_as_bob(zk, &format!("{options} /")).ok();
+            // The root is still open.
+            zk.ok("rm /secret");
+        }
 
+        import_as_bob(zk, "--overwrite --no-preserve-root /").ok();
         zk.run("rm /secret").fails(exit::NO_AUTH, &[]);
     });
 }
 
 #[test]
-fn a_root_that_is_protected_already_causes_only_a_note() {
-    let (_server, zk) = in_memory();
+fn a_root_is_a_conflict_only_if_skipping_it_loses_something() {
+    let (server, zk) = in_memory();
+    let import = |root: Value| zk.run_with_stdin(&format!("{AUTH_AS_BOB} import /"), json!([root]).to_string());
+    zk.ok("set / mine");
     zk.ok(&format!("{AUTH_AS_BOB} acl set / auth::cdrwa"));
+    let before = server.node("/");
 
-    let messages = stderr_of_success(import_as_bob(&zk, "/"));
+    import(json!({ "path": "/", "data": "mine", "acl": [full_access_for("bob")] })).ok();
+    import(json!({ "path": "/", "data": "", "acl": ["world:anyone:cdrwa"] })).ok();
+    import(json!({ "path": "/", "data": "other" })).fails(exit::CONFLICT, &["other data for the root"]);
 
-    assert_eq!(messages, "zk: /: the root keeps its data and its ACL (--overwrite replaces them)\n");
+    assert_eq!(server.node("/"), before);
 }
 
 #[test]
-fn an_import_without_acls_does_not_warn_of_the_root() {
-    let (_server, zk) = in_memory();
-
-    let messages = stderr_of_success(import_as_bob(&zk, "--no-acl /"));
-
-    assert!(!messages.contains(OPEN_ROOT_WARNING), "{messages}");
-}
-
-#[test]
-fn the_error_for_a_missing_chroot_names_overwrite_only_where_it_helps() {
+fn only_an_import_to_the_root_creates_a_missing_chroot() {
     let (server, _) = in_memory();
     let zk = Zk::on(format!("{}/app", server.connect_string()));
 
-    let below_root = import_as_bob(&zk, "/below");
-    assert!(below_root.code == Some(exit::NO_NODE) && !below_root.stderr.contains("--overwrite"), "{below_root}");
-    import_as_bob(&zk, "/").fails(exit::NO_NODE, &["it is the chroot; --overwrite creates it"]);
-    import_as_bob(&zk, "--overwrite /").ok();
+    import_as_bob(&zk, "/below").fails(exit::NO_NODE, &["the chroot \"/app\" does not exist"]);
+    import_as_bob(&zk, "/").ok();
 
     assert_eq!(acl_of(&server, "/app"), [full_access_for("bob")]);
 }

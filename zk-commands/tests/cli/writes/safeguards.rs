@@ -19,11 +19,11 @@ fn a_mirror_detects_overlapping_trees_despite_chroots_and_host_aliases() {
         let alias = zk.servers().replace("127.0.0.1", "localhost");
 
         for line in [
-            format!("-s {servers}/app/v2 mirror / / --other {servers}/app"),
-            format!("-s {servers}/app mirror / / --other {alias}/app/v2 --follow"),
+            format!("-s {servers}/app/v2 mirror / / --no-preserve-root --other {servers}/app"),
+            format!("-s {servers}/app mirror / / --no-preserve-root --other {alias}/app/v2 --follow"),
             format!("-s {servers}/app mirror /v2 /app --other {alias} --dry-run"),
             format!("mirror /app /app/new/copy --other {alias}"),
-            format!("mirror / / --other {alias}"),
+            format!("mirror / / --no-preserve-root --other {alias}"),
         ] {
             zk.run(&line).fails(exit::USAGE, &["overlap", "the same ensemble"]);
         }
@@ -43,7 +43,8 @@ fn two_ensembles_with_the_same_history_do_not_overlap() {
     on_old.ok("create /a old");
     on_new.ok("create /a new");
 
-    let stderr = stderr_of_success(on_old.run(&format!("mirror / / --other {}", new.connect_string())));
+    let stderr =
+        stderr_of_success(on_old.run(&format!("mirror / / --no-preserve-root --other {}", new.connect_string())));
 
     assert_eq!(stderr, "zk: 0 nodes created, 1 changed, 0 deleted\n");
     assert_eq!(on_new.ok("get /a").as_str(), "old");
@@ -66,8 +67,8 @@ fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
 fn mirror_follow_does_not_copy_changes_of_system_nodes() {
     let [(_old, on_old), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     let before = new.dump("/zookeeper");
-    let mut live_mirror =
-        on_old.start(&format!("{AUTH_AS_SUPER} mirror / / --other {} --follow", new.connect_string()));
+    let mut live_mirror = on_old
+        .start(&format!("{AUTH_AS_SUPER} mirror / / --no-preserve-root --other {} --follow", new.connect_string()));
     live_mirror.wait_for_stderr("following");
 
     on_old.ok(&format!("{AUTH_AS_SUPER} set /zookeeper/config server.1=old"));
@@ -91,13 +92,19 @@ fn no_recursive_command_writes_system_nodes() {
 
     // The target `/` is valid, but the copy of `/app/zookeeper` conflicts with `/zookeeper`.
     let refusal = ["/zookeeper: not written, because the servers own"];
-    on_new.run(&format!("{AUTH_AS_SUPER} cp -r --overwrite /app /")).fails(exit::CONFLICT, &refusal);
-    zk.run(&format!("{AUTH_AS_SUPER} -s {}/app mirror / / --other {}", zk.servers(), new.connect_string()))
-        .fails(exit::CONFLICT, &refusal);
+    on_new.run(&format!("{AUTH_AS_SUPER} cp -r --overwrite --no-preserve-root /app /")).fails(exit::CONFLICT, &refusal);
+    zk.run(&format!(
+        "{AUTH_AS_SUPER} -s {}/app mirror / / --no-preserve-root --other {}",
+        zk.servers(),
+        new.connect_string()
+    ))
+    .fails(exit::CONFLICT, &refusal);
     // `import` only warns and skips these nodes, because exports of other programs include them.
     assert!(
-        stderr_of_success(on_new.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /"), export.clone()))
-            .contains(refusal[0])
+        stderr_of_success(
+            on_new.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite --no-preserve-root /"), export.clone())
+        )
+        .contains(refusal[0])
     );
     // Naming a target in `/zookeeper` is a usage error.
     on_new
@@ -117,9 +124,10 @@ fn system_nodes_of_clickhouse_keeper_are_neither_copied_nor_deleted() {
     let before = keeper.dump("/keeper");
     zk.ok("create /app x");
 
-    stderr_of_success(zk.run(&format!("mirror / / --other {}", keeper.connect_string())));
+    stderr_of_success(zk.run(&format!("mirror / / --no-preserve-root --other {}", keeper.connect_string())));
     stderr_of_success(
-        Zk::on(keeper.connect_string()).run(&format!("mirror / / --other {}", zookeeper.connect_string())),
+        Zk::on(keeper.connect_string())
+            .run(&format!("mirror / / --no-preserve-root --other {}", zookeeper.connect_string())),
     );
 
     assert_eq!(keeper.dump("/keeper"), before);
@@ -135,15 +143,27 @@ fn with_swapped_trees() -> (TestServer, Zk) {
 }
 
 #[test]
-fn a_mirror_says_what_it_has_deleted_and_stays_within_a_limit() {
-    let (_server, zk) = with_swapped_trees();
+fn a_mirror_deletes_only_what_its_options_allow() {
+    for allowing in ["--delete", "--max-deletes 2"] {
+        let (server, zk) = with_swapped_trees();
+        let before = server.dump("/");
 
-    for line in ["mirror /empty /prod --max-deletes 1", "mirror /empty /prod --max-deletes 1 --follow"] {
-        zk.run(line).fails(exit::CONFLICT, &["2 of the 2 nodes", "nothing was changed", "target)"]);
+        for (options, message) in [
+            ("", "only the target has /prod/kafka; the same holds for 1 other node (--delete"),
+            ("--yes", "only the target has"),
+            ("--follow", "only the target has"),
+            ("--max-deletes 1", "2 nodes would be deleted"),
+            ("--max-deletes 1 --delete --follow", "2 nodes would be deleted"),
+        ] {
+            zk.run(&format!("mirror /empty /prod {options}"))
+                .fails(exit::CONFLICT, &[message, "nothing was changed", "target)"]);
+        }
+        assert_eq!(zk.run("mirror -n /empty /prod").code, Some(exit::CONFLICT));
+        assert_eq!(server.dump("/"), before);
+
+        let messages = stderr_of_success(zk.run(&format!("mirror /empty /prod {allowing}")));
+        assert_eq!(messages, "zk: 0 nodes created, 1 changed, 2 deleted\n");
     }
-    assert_eq!([zk.ok("get /prod"), zk.ok("get /prod/kafka/brokers")], ["", "x"]);
-
-    assert_eq!(stderr_of_success(zk.run("mirror /empty /prod")), "zk: 0 nodes created, 1 changed, 2 deleted\n");
 }
 
 #[test]
@@ -167,70 +187,32 @@ fn mirror_follow_counts_all_its_deletions_against_the_limit() {
     assert!(server.get("/b/3").is_some() && !stderr.contains("nothing was changed"), "{stderr}");
 }
 
-#[derive(Debug)]
-struct RootReplacement {
-    output: String,
-    has_changed_nodes: bool,
-}
-
-/// Starts a server, substitutes its address for `SERVER` in `line`, and passes the result to `run`.
-///
-/// `line` overwrites `/`, which is either the chroot `/all` or the server's real root. In both
-/// cases it changes `/all`, so only that subtree is compared before and after.
-fn replace_root(line: &str, run: impl FnOnce(&Zk, &str) -> String) -> RootReplacement {
-    let (server, zk) = in_memory();
-    zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
-    let before = server.dump("/all");
-    let output = run(&zk, &line.replace("SERVER", zk.servers()));
-    RootReplacement { output, has_changed_nodes: server.dump("/all") != before }
-}
-
 #[test]
-fn replacing_a_root_needs_confirmation_only_on_a_terminal() {
+fn replacing_a_root_needs_its_own_option() {
     let backup = temp_file("root-backup", br#"[{"path":"/"},{"path":"/new"}]"#);
     let directory = format!("{backup}.d");
     fs::create_dir_all(format!("{directory}/new")).unwrap();
-    let has_terminal = !without_terminal();
+    // The root is the chroot `/all` or the server's own. Each line changes `/all`.
     for line in [
         "-s SERVER mirror /template / --other SERVER/all",
+        "-s SERVER/template mirror / / --other SERVER/all",
         "-s SERVER/all cp -r --overwrite /app /",
         &format!("-s SERVER/all import --overwrite / {backup}"),
         &format!("-s SERVER/all upload --overwrite {directory} /"),
-        "-s SERVER/all acl set -R / world:anyone:r",
+        "-s SERVER/all acl add -R / ip:10.0.0.1:r",
         "-s SERVER acl set -R / world:anyone:ra",
     ] {
-        let in_script = replace_root(line, |zk, line| stderr_of_success(zk.run(line)));
-        assert!(!in_script.output.contains("Go on?") && in_script.has_changed_nodes, "{line}: {in_script:?}");
-        if !has_terminal {
-            continue;
-        }
+        let (server, zk) = in_memory();
+        zk.run_with_stdin("shell", "create -p /template/app/new x\ncreate -p /all/app/new").ok();
+        let before = server.dump("/all");
+        let line = line.replace("SERVER", zk.servers());
 
-        let answer_with = |answer: &str| {
-            replace_root(line, |zk, line| type_into(&zk.command(&line.split(' ').collect::<Vec<_>>()), answer))
-        };
-        let confirmed = answer_with("y\n");
-        assert!(confirmed.output.contains("Go on?") && confirmed.has_changed_nodes, "{line}: {confirmed:?}");
-        let declined = answer_with("n\n");
-        assert!(declined.output.contains("Go on?") && !declined.has_changed_nodes, "{line}: {declined:?}");
+        zk.run(&format!("--yes {line}")).fails(exit::USAGE, &["the whole tree", "--no-preserve-root"]);
+        assert_eq!(server.dump("/all"), before, "{line}");
+
+        stderr_of_success(zk.run(&format!("{line} --no-preserve-root")));
+        assert_ne!(server.dump("/all"), before, "{line}");
     }
-}
-
-#[test]
-fn mirroring_a_subtree_over_a_root_needs_max_deletes() {
-    let [(_old, zk), (new, on_new)] = [in_memory(), in_memory()];
-    let line = format!("mirror /app / --other {}", new.connect_string());
-    zk.ok("create -p /app/x");
-    // The first run is allowed, because it deletes nothing.
-    stderr_of_success(zk.run(&line));
-    on_new.ok("create -p /other/app");
-
-    // A second run would delete most of the target: `/other` and `/other/app`, leaving only `/x`.
-    // That looks like an accident: `mirror /app /$TARGET` with an empty variable.
-    zk.run(&line).fails(exit::USAGE, &["empty variable", "--max-deletes"]);
-    assert!(new.get("/other/app").is_some());
-
-    stderr_of_success(zk.run(&format!("{line} --max-deletes 2")));
-    assert_eq!(new.children("/").unwrap(), ["x", "zookeeper"]);
 }
 
 #[test]
@@ -253,34 +235,6 @@ fn a_node_that_cannot_be_read_stops_a_command_that_replaces_nodes() {
 }
 
 #[test]
-fn at_a_terminal_a_mirror_asks_before_it_deletes_most_of_a_tree() {
-    struct Case {
-        options: &'static str,
-        answer: &'static str,
-        is_asked: bool,
-        is_deleted: bool,
-    }
-    if without_terminal() {
-        return;
-    }
-    for Case { options, answer, is_asked, is_deleted } in [
-        Case { options: "", answer: "\n", is_asked: true, is_deleted: false },
-        Case { options: "", answer: "no\n", is_asked: true, is_deleted: false },
-        Case { options: "", answer: "Y\n", is_asked: true, is_deleted: true },
-        Case { options: "--max-deletes 2", answer: "", is_asked: false, is_deleted: true },
-    ] {
-        let (server, zk) = with_swapped_trees();
-        let line = format!("mirror /empty /prod {options}");
-
-        let shown = type_into(&zk.command(&line.split_whitespace().collect::<Vec<_>>()), answer);
-
-        assert_eq!(shown.contains("2 of the 2 nodes below it would be deleted. Go on?"), is_asked, "{shown}");
-        assert_eq!(server.get("/prod/kafka").is_none(), is_deleted, "{shown}");
-        assert_eq!(zk.ok("get /prod") == "new", is_deleted);
-    }
-}
-
-#[test]
 fn a_source_that_is_missing_or_ephemeral_changes_nothing() {
     let (server, zk) = with_swapped_trees();
     let _owner = zk.hold_ephemeral("/member");
@@ -297,7 +251,8 @@ fn a_source_that_is_missing_or_ephemeral_changes_nothing() {
 #[test]
 fn a_node_of_another_session_is_not_overwritten() {
     on_each_server("foreign", |zk| {
-        zk.ok("create -p /a/leader copy --acl world:anyone:rwa");
+        zk.ok("create /a");
+        zk.ok("create /a/leader copy --acl world:anyone:rwa");
         zk.ok("create /b");
         let _owner = zk.hold_ephemeral("/b/leader me");
 
@@ -344,7 +299,9 @@ fn a_mirror_does_not_delete_a_node_that_was_created_again_after_the_comparison()
         ReplyAction::Forward
     });
 
-    Zk::on(proxy.connect_string()).run("mirror /a /b").fails(exit::CONFLICT, &["/b/old: another client has changed"]);
+    Zk::on(proxy.connect_string())
+        .run("mirror --delete /a /b")
+        .fails(exit::CONFLICT, &["/b/old: another client has changed"]);
 
     assert_eq!(zk.ok("get /b/old"), "theirs");
 }
@@ -382,14 +339,14 @@ fn a_failure_names_its_side_and_server() {
     zk.run(&format!("mirror /x /a --other {new}")).fails(exit::NO_NODE, &[&format!("(server {old}, source)")]);
     zk.run(&format!("diff /x /a --other {new}")).fails(exit::NO_NODE, &[&format!("(server {old}, first tree)")]);
     zk.run(&format!("diff /a/b /x --other {new}")).fails(exit::NO_NODE, &[&format!("(server {new}, second tree)")]);
-    zk.run("cp /a /x/y").fails(exit::NO_NODE, &[&format!("(server {old}, target)")]);
+    zk.run("cp -r /a /x/y").fails(exit::NO_NODE, &[&format!("(server {old}, target)")]);
     zk.run("--json cp /x /y").fails(exit::NO_NODE, &[r#""side":"source""#]);
     let unreachable = format!("(server {}, target)", on_closed_port.servers());
     zk.times_out(&format!("mirror /a /a --other {}", on_closed_port.servers()), exit::CONNECTION, &[&unreachable]);
     on_closed_port.times_out(&format!("mirror /a /a --other {new}"), exit::CONNECTION, &["(source)"]);
 }
 
-/// Returns a server on which `mirror /a /b` first sets the data of `/b`, and then deletes `/b/old`.
+/// Returns a server on which a mirror from `/a` to `/b` first sets the data of `/b`, and then deletes `/b/old`.
 fn with_node_to_delete() -> (TestServer, Zk) {
     let (server, zk) = in_memory();
     zk.run_with_stdin("multi", "create /a new\ncreate /b old\ncreate /b/old\n").ok();
@@ -407,7 +364,7 @@ fn a_mirror_keeps_a_node_that_changes_just_before_its_deletion() {
         ReplyAction::Forward
     });
 
-    Zk::on(proxy.connect_string()).run("mirror /a /b").fails(exit::CONFLICT, &["/b/old"]);
+    Zk::on(proxy.connect_string()).run("mirror --delete /a /b").fails(exit::CONFLICT, &["/b/old"]);
 
     assert_eq!(server.node("/b/old").unwrap().data.unwrap(), "theirs");
 }
@@ -420,7 +377,7 @@ fn a_mirror_fails_if_the_reply_to_a_deletion_is_lost() {
         if is_deletion { ReplyAction::Disconnect } else { ReplyAction::Forward }
     });
 
-    Zk::on(proxy.connect_string()).run("mirror /a /b").fails(exit::CONNECTION, &["/b/old", "connection lost"]);
+    Zk::on(proxy.connect_string()).run("mirror --delete /a /b").fails(exit::CONNECTION, &["/b/old", "connection lost"]);
 }
 
 #[test]
@@ -545,5 +502,5 @@ fn an_import_skips_numbers_rather_than_repeat_them_if_it_cannot_read_a_counter()
     stderr_of_success(zk.run_with_stdin("import --overwrite /t", r#"[{"path":"/","counter":5}]"#));
 
     // The counter was at 2, and the import has advanced it by all five steps.
-    assert_eq!(zk.ok("create -s /t/n- --acl world:anyone:r"), "/t/n-0000000007\n");
+    assert_eq!(zk.ok("create --sequential /t/n- --acl world:anyone:r"), "/t/n-0000000007\n");
 }

@@ -1,6 +1,4 @@
 //! Prints a tree from a server's files in the format of `zk import`: `snapshot --export`.
-//!
-//! The export includes counters only with `--counters`. Otherwise they may lag after an import.
 
 use zk_proto::storage::{Node, Owner, Tree};
 
@@ -9,33 +7,37 @@ use crate::{
     failure::{Exit, Failure, result_after_printing},
     note::note,
     output::Output,
+    platform::are_outputs_joined,
     tree::{
-        counters::{Counter, LagFinder},
-        export_file,
-        import_forecast::ImportForecast,
-        quotas::limits_path,
-        rebase::relative_path,
+        counters::Counter, export_file, import_forecast::ImportForecast, quotas::limits_path, rebase::relative_path,
         unexported::Unexported,
     },
 };
 
 impl Snapshot {
     /// Runs `--export`: prints the subtree at the path `self.below` as a JSON array, then warns
-    /// about what an import of that array would lose or reject.
-    pub(super) fn export(&self, output: &mut Output, tree: &Tree) -> Result<(), Failure> {
+    /// about what an import of that array would lose or reject. `is_outdated` says that the logs of
+    /// `tree` are incomplete.
+    pub(super) fn export(&self, output: &mut Output, tree: &Tree, is_outdated: bool) -> Result<(), Failure> {
         if tree.get(&self.below).is_none() {
             return Err(Failure::new(Exit::NoNode, "the node did not exist").about(&self.below));
         }
         let mut report = ExportReport::new(&self.below);
         self.print_export(output, tree, &mut report)?;
-        // Flush first, or with `2>&1` a warning could land inside a JSON line.
-        let flushed = output.flush();
         let failure = report.missing_acl_failure();
-        self.print_export_warnings(report);
+        let is_complete = failure.is_none() && !is_outdated;
+        let flushed = output.json(export_file::end(is_complete)).and_then(|()| output.flush());
+        if !is_complete {
+            note(export_file::INCOMPLETE);
+        }
+        // The notes would make the file invalid JSON.
+        if !are_outputs_joined() {
+            self.print_export_warnings(report);
+        }
         result_after_printing(flushed, failure)
     }
 
-    /// Prints the JSON array, and records each exported or skipped node in `report`.
+    /// Prints the JSON array without its end, and records each exported or skipped node in `report`.
     fn print_export<'a>(
         &self,
         output: &mut Output,
@@ -72,7 +74,7 @@ impl Snapshot {
                 continue;
             }
             let acl = if with_acl { node.acl.as_deref() } else { None };
-            let counter = self.counters.then(|| counter_of(node));
+            let counter = (!self.no_counters).then(|| counter_of(node));
             report.import_problems.add(path, node.data.as_deref(), acl, counter);
             report.add_exported(tree, path, node);
 
@@ -81,26 +83,18 @@ impl Snapshot {
             output.json(format_args!("{separator}{entry}"))?;
             separator = ",\n";
         }
-        output.json("\n]\n")
+        Ok(())
     }
 
-    /// Prints what an import would lose or reject. Each warning must be listed in
-    /// `tree/stray_notes.rs`, so that `zk import` recognizes it in a file written with `2>&1`.
+    /// Prints what an import would lose or reject. Begin a new text with "warning:", as in `zk export`.
     fn print_export_warnings(&self, report: ExportReport<'_>) {
         let ExportReport { ephemerals, containers_and_ttls, .. } = report;
         if ephemerals > 0 {
             note(format_args!("zk: {ephemerals} ephemeral nodes were left out"));
         }
-        if self.counters {
-            drop(report.exported);
-            report.import_problems.warn_of_limits();
-        } else {
-            report.import_problems.warn_of_lags_and_limits(find_lagging_counters(report.exported));
-        }
-        // An export omits node versions and quotas, which matters only for a backup. `--no-acl`
-        // without `--counters` suggests that the user wants just the data.
-        let looks_like_backup = !self.no_acl || self.counters;
-        if looks_like_backup {
+        report.import_problems.warn_of_limits();
+        // Data versions and quotas do not matter to a user who wants only the data.
+        if !(self.no_acl && self.no_counters) {
             report.versions_and_quotas.warn();
         }
         if containers_and_ttls > 0 {
@@ -113,7 +107,6 @@ impl Snapshot {
 
 /// What `--export` collects for its warnings.
 struct ExportReport<'a> {
-    exported: Vec<(&'a str, &'a Node)>,
     /// The number of ephemeral nodes that were skipped.
     ephemerals: usize,
     containers_and_ttls: usize,
@@ -128,7 +121,6 @@ struct ExportReport<'a> {
 impl<'a> ExportReport<'a> {
     fn new(root: &'a str) -> Self {
         Self {
-            exported: Vec::new(),
             ephemerals: 0,
             containers_and_ttls: 0,
             without_acl: Vec::new(),
@@ -137,8 +129,7 @@ impl<'a> ExportReport<'a> {
         }
     }
 
-    fn add_exported(&mut self, tree: &Tree, path: &'a str, node: &'a Node) {
-        self.exported.push((path, node));
+    fn add_exported(&mut self, tree: &Tree, path: &str, node: &Node) {
         self.versions_and_quotas.add_node(path, &node.client_stat());
         let has_quota = tree.get(&limits_path(path)).is_some();
         if has_quota {
@@ -156,17 +147,4 @@ impl<'a> ExportReport<'a> {
 
 fn counter_of(node: &Node) -> u32 {
     Counter::from_stat(&node.client_stat()).next_number()
-}
-
-/// Finds the nodes whose counter would be too low after an import. The returned `LagFinder` holds
-/// the result.
-fn find_lagging_counters(mut nodes: Vec<(&str, &Node)>) -> LagFinder {
-    // `LagFinder` needs the nodes in depth-first order.
-    nodes.sort_by(|(one, _), (other, _)| one.split('/').cmp(other.split('/')));
-    let mut finder = LagFinder::default();
-    // Assume an import into a new tree, where none of the nodes exists yet.
-    for (path, node) in nodes {
-        finder.visit_before_copy(path, &node.client_stat());
-    }
-    finder
 }

@@ -162,7 +162,8 @@ fn check_moment_reached(files: &Files, at: Option<Moment>, last: Zxid) -> Result
         }
         note(format_args!("zk: this is the tree of the snapshot {last}; {NO_LOGS}"));
     } else if let Some(Moment::Zxid(at)) = at {
-        note(format_args!("zk: {at} is not in these files; this is the tree after {last}"));
+        let message = format!("these files lack this transaction; the last one before it is {last}");
+        return Err(Failure::new(Exit::Other, message).about(at));
     }
     Ok(())
 }

@@ -29,7 +29,9 @@ impl MirroredTrees<'_> {
             nodes.check_writable(exists_in_target)?;
             if !exists_in_target {
                 // `copy_quota` will copy the source quota's ACL, so check that it can be read.
-                self.source_quota_acl(&quota.first.server_path)?;
+                if self.source_quota_acl(&quota.first.server_path)?.is_none() {
+                    nodes.refuse_open_limits(self.options)?;
+                }
             }
             Ok(())
         })

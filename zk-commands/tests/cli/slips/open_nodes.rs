@@ -1,0 +1,181 @@
+//! Nodes do not inherit ACLs, so a new node without one would be open.
+
+use crate::prelude::*;
+
+const OPS: &str = "--auth digest:ops:secret";
+const REFUSAL: &str = "would be open to all clients, although /private is private";
+
+fn run_with_default_acl(zk: &Zk, acl: &str, line: &str) -> Outcome {
+    let mut command = zk.command(&line.split(' ').collect::<Vec<_>>());
+    Outcome::of(command.env("ZK_DEFAULT_ACL", acl).output().unwrap())
+}
+
+#[test]
+fn a_new_node_below_a_private_one_needs_an_acl() {
+    let folder = temp_folder("open-upload");
+    let export = temp_file("open-export", br#"[{"path":"/","data":"x"}]"#);
+    let operations = temp_file("open-operations", b"create /private/multi x");
+    on_each_server("open-child", |zk| {
+        zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
+        zk.ok("create /source x");
+        let children = || zk.ok(&format!("{OPS} ls /private"));
+
+        for (line, new_node) in [
+            ("create --sequential /private/ x", "/private/0000000000"),
+            ("create /private/a x", "/private/a"),
+            ("create -p /private/b/c x", "/private/b/c"),
+            ("set --create /private/d x", "/private/d"),
+            ("set --create -p /private/e/f x", "/private/e/f"),
+            (&format!("multi {operations}"), "/private/multi"),
+            (&format!("upload {} /private/upload", folder.display()), "/private/upload"),
+            (&format!("import /private/import {export}"), "/private/import"),
+            ("cp --no-acl /source /private/cp", "/private/cp"),
+            ("mirror --no-acl /source /private/mirror", "/private/mirror"),
+        ] {
+            let before = children();
+            zk.run(&format!("{OPS} {line}")).fails(exit::USAGE, &[REFUSAL, "ZK_DEFAULT_ACL"]);
+            assert_eq!(children(), before);
+
+            let outcome = run_with_default_acl(zk, "auth::cdrwa", &format!("{OPS} {line}"));
+            assert_eq!(outcome.code, Some(0), "{outcome}");
+            zk.run(&format!("get {new_node}")).fails(exit::NO_AUTH, &[]);
+        }
+    });
+}
+
+#[test]
+fn a_named_acl_or_a_readable_parent_lets_a_create_through() {
+    let (_server, zk) = in_memory();
+    zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
+    zk.ok(&format!("{OPS} create /public --acl auth::cdrwa,world:anyone:r"));
+
+    for line in [
+        "create /public/a x",
+        "create /private/open x --acl world:anyone:cdrwa",
+        "create /private/open/below",
+        "set --create /private/open y",
+        "set --create /private/set x --acl auth::cdrwa",
+    ] {
+        zk.ok(&format!("{OPS} {line}"));
+    }
+    run_with_default_acl(&zk, "world:anyone:cdrwa", &format!("{OPS} create /private/configured x")).ok();
+    zk.run_with_stdin(&format!("{OPS} multi --acl auth::cdrwa"), "create /private/multi x").ok();
+
+    assert_eq!(zk.ok("get /private/configured"), "x");
+    zk.run("get /private/multi").fails(exit::NO_AUTH, &[]);
+}
+
+#[test]
+fn a_create_that_the_server_would_refuse_keeps_its_exit_code() {
+    let (_server, zk) = in_memory();
+    zk.ok(&format!("{OPS} create -p /private/a --acl auth::cdrwa"));
+
+    zk.run(&format!("{OPS} create /private/a")).fails(exit::CONFLICT, &[]);
+    zk.run(&format!("{OPS} create /private/missing/b")).fails(exit::NO_NODE, &[]);
+    zk.run("create /private/b").fails(exit::NO_AUTH, &[]);
+    zk.run_with_stdin("multi", "create /private/b").fails(exit::NO_AUTH, &[]);
+}
+
+#[test]
+#[cfg(unix)]
+fn a_new_lock_below_a_private_node_needs_a_default_acl() {
+    let (_server, zk) = in_memory();
+    zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
+
+    for command in ["lock", "elect"] {
+        let line = format!("{OPS} {command} /private/{command} -- echo ran");
+        zk.run(&line).fails(exit::USAGE, &[REFUSAL]);
+        assert_eq!(run_with_default_acl(&zk, "auth::cdrwa", &line).stdout_text(), "ran\n");
+    }
+    // No other client can delete a contender of this lock.
+    zk.ok(&format!("{OPS} lock /private -- true"));
+}
+
+#[test]
+fn new_parents_are_as_protected_as_their_node() {
+    let folder = temp_folder("parents-upload");
+    on_each_server("protected-parents", |zk| {
+        for (top, line) in [
+            ("/a", "create -p /a/db/key x"),
+            ("/b", "set --create -p /b/db/key x"),
+            ("/c", &format!("upload -p {} /c/db/key", folder.display())),
+        ] {
+            zk.ok(&format!("{OPS} {line} --acl auth::cdrwa"));
+
+            zk.run(&format!("rm {top}/db/key")).fails(exit::NO_AUTH, &[]);
+            zk.run(&format!("create {top}/other")).fails(exit::NO_AUTH, &[]);
+        }
+
+        // Under this ACL, the command could not create the node.
+        let read_only = "create -p /d/key --acl world:anyone:r";
+        zk.run(read_only).fails(exit::NO_AUTH, &["ZK_DEFAULT_ACL"]);
+        run_with_default_acl(zk, "world:anyone:cdrwa", read_only).ok();
+        assert_eq!(zk.ok("acl get -R /d"), "/d world:anyone:cdrwa\n/d/key world:anyone:r\n");
+    });
+}
+
+#[test]
+fn a_new_quota_below_a_protected_root_needs_a_default_acl() {
+    let (server, zk) = in_memory();
+    zk.ok("create /a");
+    zk.ok(&format!("{OPS} acl set /zookeeper/quota auth::cdrwa,world:anyone:r"));
+    let line = format!("{OPS} quota /a --nodes 5");
+
+    zk.run("quota /a --nodes 5").fails(exit::NO_AUTH, &[]);
+    zk.run(&line).fails(exit::USAGE, &["all clients could change the new limits", "ZK_DEFAULT_ACL"]);
+    assert!(server.get("/zookeeper/quota/a").is_none());
+
+    run_with_default_acl(&zk, "auth::cdrwa,world:anyone:r", &line).ok();
+    zk.run("quota /a --nodes 8").fails(exit::NO_AUTH, &[]);
+}
+
+#[test]
+#[cfg(unix)]
+fn the_command_of_a_lock_gets_the_default_acl_of_the_properties_file() {
+    let (server, zk) = in_memory();
+    let folder = temp_folder("child-properties");
+    fs::write(folder.join("kafka.properties"), "zookeeper.set.acl=true").unwrap();
+    // The path is relative, and the command changes its directory.
+    let locked = |line| {
+        let lock = "lock --client-config kafka.properties /lock";
+        zk.run_in_bash(&format!("cd '{}' && zk {OPS} {lock} -- sh -c 'cd / && zk {line}'", folder.display()))
+    };
+
+    let without_credentials = locked("create /a".into());
+    locked(format!("{OPS} create /b")).ok();
+
+    assert!(without_credentials.code != Some(0) && server.get("/a").is_none(), "{without_credentials}");
+    zk.run("set /b x").fails(exit::NO_AUTH, &[]);
+}
+
+#[test]
+#[cfg(unix)]
+fn a_download_hides_the_old_file_of_a_node_that_has_become_private() {
+    use std::os::unix::fs::PermissionsExt;
+    let (_server, zk) = in_memory();
+    zk.run_with_stdin("multi", "create /conf\ncreate /conf/open\ncreate /conf/key").ok();
+    let folder = crate::server_files::empty_folder("now-private");
+    let download = format!("umask 022; zk {OPS} download --overwrite /conf '{}'", folder.display());
+    zk.run_in_bash(&download).ok();
+    zk.ok(&format!("{OPS} acl set /conf/key auth::cdrwa"));
+
+    zk.run_in_bash(&download).warns(&["1 nodes are protected"]);
+
+    let mode = |name| fs::metadata(folder.join(name)).unwrap().permissions().mode() & 0o777;
+    assert_eq!([mode("open"), mode("key")], [0o644, 0o640]);
+}
+
+#[test]
+fn a_comment_after_a_password_is_refused() {
+    let (server, zk) = in_memory();
+    let create = |name, line: &str| {
+        zk.run(&format!("--auth-file {} create /a --acl auth::cdrwa", temp_file(name, line.as_bytes())))
+    };
+
+    let outcome = create("commented-auth", "digest:app:hunter2 # rotated in May");
+
+    assert!(!outcome.stderr.contains("hunter2") && server.get("/a").is_none(), "{outcome}");
+    outcome.fails(exit::USAGE, &["a comment needs a line of its own"]);
+    create("hash-auth", "# the app\ndigest:app:hunter#2").ok();
+    zk.ok("--auth digest:app:hunter#2 get /a");
+}
