@@ -68,8 +68,9 @@ pub(crate) fn display_name(name: &str) -> String {
     }
 }
 
-/// Prepares an unknown key of a TOML file for a message, without anything after the word "password". If the
-/// separator is missing or mistyped, as in `password-secret`, the key contains the value.
+/// Prepares an unknown key of a TOML file for a message, without anything after the word
+/// "password". If the separator is missing or mistyped, as in `password-secret`, the key contains
+/// the value.
 #[cfg(feature = "toml")]
 pub(crate) fn display_key(key: &str) -> String {
     const WORD: &str = "password";

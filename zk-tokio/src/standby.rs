@@ -95,7 +95,8 @@ struct Thread {
 impl Thread {
     fn start() -> io::Result<Self> {
         let (_stop, stopped) = oneshot::channel();
-        // The thread comes first: if it could not start, dropping its runtime in a task would panic.
+        // The thread comes first: if it could not start, dropping its runtime in a task would
+        // panic.
         let (sender, receiver) = oneshot::channel::<Runtime>();
         let run = move || _ = receiver.blocking_recv().map(|runtime| runtime.block_on(stopped));
         std::thread::Builder::new().name("zk-standby".into()).spawn(run)?;

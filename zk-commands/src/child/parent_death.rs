@@ -17,7 +17,8 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use super::start_failure;
 use crate::failure::Exit;
 
-/// The launcher's `argv[0]`. Its arguments are the id of `zk`, the value of `--json`, and the command.
+/// The launcher's `argv[0]`. Its arguments are the id of `zk`, the value of `--json`, and the
+/// command.
 const LAUNCHER: &str = "zk: starting the command";
 
 /// Names the running program, even after an upgrade has replaced its file.

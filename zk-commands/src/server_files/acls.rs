@@ -93,8 +93,8 @@ impl AclCheck {
         }
     }
 
-    /// Fails or warns, as `lost_acls` says, if a server would not start, or would not restore the ACL
-    /// of each node of the replayed `tree`.
+    /// Fails or warns, as `lost_acls` says, if a server would not start, or would not restore the
+    /// ACL of each node of the replayed `tree`.
     ///
     /// `is_oldest` says that the files have no snapshot before this one.
     pub(super) fn finish(

@@ -76,7 +76,8 @@ impl<'a> Keys<'a> {
             |property: &&Property| is_security_setting(&property.key) || is_security_setting(&property.intended_key);
         match self.remaining.values().filter(is_refused).min_by_key(|property| property.line) {
             Some(property) => {
-                // The message omits the key: after a typo in a password's line, it holds the password.
+                // The message omits the key: after a typo in a password's line, it holds the
+                // password.
                 let hint = if property.key.is_ascii() { "" } else { "; its key has a character that is not ASCII" };
                 let reason = format_args!("this security setting is unknown or not supported{hint}");
                 Err(SettingsError::at_line(self.file, property.line, reason))

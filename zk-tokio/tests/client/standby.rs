@@ -42,7 +42,8 @@ impl Write for Log {
 #[cfg(feature = "tracing")]
 #[tokio::test]
 async fn the_events_of_a_takeover_are_logged_on_the_runtime() {
-    // With a single subscriber, `tracing` turns off an event that another test's thread reaches first.
+    // With a single subscriber, `tracing` turns off an event that another test's thread reaches
+    // first.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let log = Log::default();
     let writer = log.clone();

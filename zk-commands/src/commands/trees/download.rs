@@ -40,8 +40,8 @@ use crate::{
 /// when it ignores case. "zk upload" does the reverse.
 ///
 /// A replaced file keeps its owner, its group and its permissions. If a node is not world-readable,
-/// its new file or directory is accessible only to the current user, and a replaced file only to its
-/// owner and group. On Windows, all files get the permissions of their directory instead.
+/// its new file or directory is accessible only to the current user, and a replaced file only to
+/// its owner and group. On Windows, all files get the permissions of their directory instead.
 #[derive(Args, Debug)]
 pub(crate) struct Download {
     /// The root of the tree

@@ -189,7 +189,8 @@ fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
     // Bob can still write, so the failed mirror has not replaced his hash with the mask.
     zk.ok(&format!("{AUTH_AS_BOB} set /new/secret t"));
 
-    // An anonymous export has masked hashes, so it fails. The import takes bob's real hash from the target.
+    // An anonymous export has masked hashes, so it fails. The import takes bob's real hash from the
+    // target.
     let masked = String::from_utf8(zk.run("export /old").stdout).unwrap() + "]";
     zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /new"), masked).ok();
     assert_eq!(acl_of(&server, "/new/secret"), acl_of(&server, "/old/secret"));

@@ -346,7 +346,8 @@ fn a_failure_names_its_side_and_server() {
     on_closed_port.times_out(&format!("mirror /a /a --other {new}"), exit::CONNECTION, &["(source)"]);
 }
 
-/// Returns a server on which a mirror from `/a` to `/b` first sets the data of `/b`, and then deletes `/b/old`.
+/// Returns a server on which a mirror from `/a` to `/b` first sets the data of `/b`, and then
+/// deletes `/b/old`.
 fn with_node_to_delete() -> (TestServer, Zk) {
     let (server, zk) = in_memory();
     zk.run_with_stdin("multi", "create /a new\ncreate /b old\ncreate /b/old\n").ok();

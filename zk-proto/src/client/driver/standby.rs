@@ -128,7 +128,8 @@ impl<H: Host> Task<H> {
         poll_fn(|cx| {
             self.register(cx);
             _ = answers.as_mut().poll(cx);
-            // The slot is not locked, so the standby can take over again if the log's output blocks.
+            // The slot is not locked, so the standby can take over again if the log's output
+            // blocks.
             if slot.has_returned.load(SeqCst) {
                 slot.has_returned.store(false, SeqCst);
                 slot.client.standby.log_held_events();
@@ -246,7 +247,8 @@ impl<H: Host> Slot<H> {
         }
     }
 
-    /// Waits for about one interval, and returns it. Returns `None` as soon as the interval changes.
+    /// Waits for about one interval, and returns it. Returns `None` as soon as the interval
+    /// changes.
     async fn wait_for_next_probe(&self) -> Option<Duration> {
         let interval_ms = self.interval_ms.load(SeqCst);
         let interval = Duration::from_millis(interval_ms.into());

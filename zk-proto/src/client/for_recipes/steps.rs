@@ -1,7 +1,7 @@
 //! Keeps a closing client from starting the next holder beside running work.
 //!
-//! A *step* is one poll of the work of `run` or `lead`. Nothing can interrupt it. Work that waits at
-//! an `.await` is in no step, and takes no further one once the client closes.
+//! A *step* is one poll of the work of `run` or `lead`. Nothing can interrupt it. Work that waits
+//! at an `.await` is in no step, and takes no further one once the client closes.
 
 use core::{future::poll_fn, pin::pin};
 

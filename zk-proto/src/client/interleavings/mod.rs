@@ -166,7 +166,8 @@ fn a_caller_that_gives_up_does_not_block_the_others() {
     in_many_schedules(|| {
         run(builder(), ServerOptions::default(), |client| {
             in_threads(client, 3, |client, path| {
-                // Abandon a request in three ways: stop polling it, withdraw it, and leave it queued.
+                // Abandon a request in three ways: stop polling it, withdraw it, and leave it
+                // queued.
                 let mut given_up = pin!(client.get_data("/nobody").watch().into_future());
                 _ = poll_once(given_up.as_mut());
                 drop(client.get_data("/nobody").send());

@@ -68,7 +68,8 @@ impl Standby {
 }
 
 impl Shared {
-    /// Warns of a long takeover at once. This can block, so call it in a thread that nothing awaits.
+    /// Warns of a long takeover at once. This can block, so call it in a thread that nothing
+    /// awaits.
     #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "only the event has the time"))]
     pub(crate) fn warn_of_takeover(&self, lasted: Duration) {
         #[cfg(feature = "tracing")]

@@ -100,7 +100,8 @@ const MAX_OPERATIONS: usize = 1000;
 /// large one. Two limits remain:
 ///
 /// * **A session's ephemeral paths are limited** to about 2 MiB, such as 22,000 paths of 90 bytes.
-///   Further creates fail with [`Error::TooManyEphemerals`]. Spread more nodes over several sessions.
+///   Further creates fail with [`Error::TooManyEphemerals`]. Spread more nodes over several
+///   sessions.
 /// * **A transaction can exceed a hard quota.** Servers check each operation against the usage
 ///   before the transaction, so a transaction of 1,000 creates succeeds despite a quota of 10
 ///   nodes. Use single calls where a quota must hold.

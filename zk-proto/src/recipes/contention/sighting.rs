@@ -8,8 +8,8 @@ use crate::{
     session::State,
 };
 
-/// Records why a server has last told one call to wait. Clones share the record. The default records
-/// nothing, for calls without a time limit.
+/// Records why a server has last told one call to wait. Clones share the record. The default
+/// records nothing, for calls without a time limit.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sighting(Option<Arc<Mutex<Option<Seen>>>>);
 

@@ -19,8 +19,9 @@ use crate::{
 
 pub(crate) const NO_AUTH: Error = Error::Server(ErrorCode::NoAuth);
 
-/// Returns whether a caller triggers a retry after this error. After other errors, a retry can cause
-/// a disconnect: a read whose reply is too large, for example, breaks the connection each time.
+/// Returns whether a caller triggers a retry after this error. After other errors, a retry can
+/// cause a disconnect: a read whose reply is too large, for example, breaks the connection each
+/// time.
 pub(crate) fn is_retried_on_request(error: &Error) -> bool {
     matches!(error, Error::Server(ErrorCode::NoAuth) | Error::NoChroot(_))
 }

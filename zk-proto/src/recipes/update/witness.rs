@@ -53,7 +53,8 @@ impl Witness {
         is_witness(crate::path::name(path))
     }
 
-    /// Creates a witness below `path`, whose node was `read`. `acl` is that of the caller's new nodes.
+    /// Creates a witness below `path`, whose node was `read`. `acl` is that of the caller's new
+    /// nodes.
     pub(super) fn create<'a>(
         client: &'a Client,
         path: &'a str,

@@ -2,8 +2,9 @@
 //!
 //! A server closes the connection when a request exceeds its `jute.maxbuffer`. A recipe takes that
 //! for a restart, finds that its write was not applied, and sends it again. So the session notes
-//! the size of such writes. If writes of some size or less have been lost [`MAX_DISCONNECTS`] times,
-//! and none that large was answered since, it refuses recipes' writes of that size with `TooLarge`.
+//! the size of such writes. If writes of some size or less have been lost [`MAX_DISCONNECTS`]
+//! times, and none that large was answered since, it refuses recipes' writes of that size with
+//! `TooLarge`.
 //!
 //! The guess may be wrong, or an operator may raise the limit. So the refusal lasts only for one
 //! session timeout after the latest loss.
@@ -30,8 +31,8 @@ pub(in crate::session) struct LostSizes {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Notes the largest request in flight, if it is a recipe's write and the server may have closed
-    /// the connection. Silence does not count, because a slow disk causes that too.
+    /// Notes the largest request in flight, if it is a recipe's write and the server may have
+    /// closed the connection. Silence does not count, because a slow disk causes that too.
     #[cold]
     pub(in crate::session) fn record_lost_size(&mut self, in_flight: &VecDeque<Entry<T>>, cause: &DisconnectReason) {
         let Some(largest) = in_flight.iter().max_by_key(|entry| entry.frame_bytes) else { return };
@@ -47,7 +48,8 @@ impl<T, W: Clone> Session<T, W> {
         self.lost_sizes = Some(LostSizes { sizes, latest_loss: self.now }.into());
     }
 
-    /// A server has answered a request of this size, so no smaller one was lost because of its size.
+    /// A server has answered a request of this size, so no smaller one was lost because of its
+    /// size.
     #[inline(always)]
     pub(super) fn record_answered_size(&mut self, frame_bytes: u32) {
         if let Some(lost) = &mut self.lost_sizes {

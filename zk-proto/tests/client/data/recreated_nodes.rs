@@ -5,8 +5,8 @@ use std::cell::Cell;
 
 use crate::prelude::*;
 
-/// Runs a transaction on `/box`, which contains `old`. After the first read, another client replaces
-/// the node. Returns the outcome, with the data that the last attempt has read.
+/// Runs a transaction on `/box`, which contains `old`. After the first read, another client
+/// replaces the node. Returns the outcome, with the data that the last attempt has read.
 async fn replace_during(env: &TestEnv, change: fn(&mut Transaction) -> Result<(), Error>) -> Outcome<Option<Bytes>> {
     env.other_client.create("/box", b"old").await.unwrap();
     let is_first = Cell::new(true);

@@ -37,7 +37,8 @@ impl Snapshot {
         result_after_printing(flushed, failure)
     }
 
-    /// Prints the JSON array without its end, and records each exported or skipped node in `report`.
+    /// Prints the JSON array without its end, and records each exported or skipped node in
+    /// `report`.
     fn print_export<'a>(
         &self,
         output: &mut Output,
@@ -86,7 +87,8 @@ impl Snapshot {
         Ok(())
     }
 
-    /// Prints what an import would lose or reject. Begin a new text with "warning:", as in `zk export`.
+    /// Prints what an import would lose or reject. Begin a new text with "warning:", as in
+    /// `zk export`.
     fn print_export_warnings(&self, report: ExportReport<'_>) {
         let ExportReport { ephemerals, containers_and_ttls, .. } = report;
         if ephemerals > 0 {
