@@ -46,7 +46,7 @@ pub(crate) struct Elect {
     #[arg(long, value_name = "WHEN", default_value = "presumed-lost")]
     on_suspend: Suspend,
 
-    /// The library whose node naming to use. Candidates only see others that use the same naming
+    /// The library whose node naming to use. All candidates must use the same
     #[arg(long, value_name = "LAYOUT", default_value = "curator-latch")]
     layout: Layout,
 

@@ -21,7 +21,8 @@ pub(super) struct OpenedNodes {
 impl OpenedNodes {
     /// Counts the node if replacing `old_acl` by `new_acl` opens it.
     pub(super) fn add_if_opened(&mut self, path: &str, old_acl: &[Acl], new_acl: &[Acl]) {
-        let grants_more = |entry: &Acl| has_scheme(entry, "world") && !grants_anyone(old_acl, entry.perms);
+        let had_perms = |entry: &Acl| old_acl.iter().any(|old| old.id == entry.id && old.perms.contains(entry.perms));
+        let grants_more = |entry: &Acl| is_for_all(entry) && !grants_anyone(old_acl, entry.perms) && !had_perms(entry);
         if !grants_anyone(old_acl, Perms::ADMIN) && new_acl.iter().any(grants_more) {
             self.first_path.get_or_insert_with(|| path.to_owned());
             self.count += 1;
@@ -35,4 +36,9 @@ impl OpenedNodes {
         let others = and_others(self.count - 1);
         Some(format!("{path} is protected, but its new ACL grants more to all clients{others}"))
     }
+}
+
+/// Returns whether an entry matches every client: `world:anyone`, or a range such as `0.0.0.0/0`.
+fn is_for_all(entry: &Acl) -> bool {
+    has_scheme(entry, "world") || (has_scheme(entry, "ip") && entry.id.id.as_ref().is_some_and(|id| id.ends_with("/0")))
 }

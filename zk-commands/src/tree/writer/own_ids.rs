@@ -51,6 +51,17 @@ pub(crate) fn expand_auth(
     })
 }
 
+/// Returns `acl` with the command's identity in place of `auth`, if a single password is its only
+/// credential. Sends no request.
+pub(crate) fn with_sole_identity(options: &Options, acl: &[Acl]) -> Result<Vec<Acl>, Failure> {
+    let identity = AuthNames::new(options)?.sole_identity;
+    let expand = |entry: &Acl| match &identity {
+        Some(identity) if has_scheme(entry, "auth") => Acl { perms: entry.perms, ..identity.clone() },
+        _ => entry.clone(),
+    };
+    Ok(acl.iter().map(expand).collect())
+}
+
 /// Checks the names in the `auth` entries of a command's arguments, or in the default ACL if `acl`
 /// is empty.
 pub(crate) fn check_auth_names(options: &Options, acl: &[Acl]) -> Result<(), Failure> {

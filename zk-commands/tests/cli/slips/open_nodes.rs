@@ -179,3 +179,52 @@ fn a_comment_after_a_password_is_refused() {
     create("hash-auth", "# the app\ndigest:app:hunter#2").ok();
     zk.ok("--auth digest:app:hunter#2 get /a");
 }
+
+#[test]
+fn an_acl_that_lets_no_client_manage_a_node_does_not_freeze_its_new_parents() {
+    let folder = temp_folder("frozen-parents");
+    for acl in ["world:anyone:r", "world:anyone:cr"] {
+        for command in ["create -p".to_owned(), format!("upload -p {}", folder.display())] {
+            let (_server, zk) = in_memory();
+            let line = format!("{command} /shared/app --acl {acl}");
+
+            zk.run(&line).fails(exit::NO_AUTH, &["ZK_DEFAULT_ACL"]);
+            zk.run("get /shared").fails(exit::NO_NODE, &[]);
+            zk.ok(&format!("{OPS} {line}"));
+
+            zk.ok(&format!("{OPS} rm -r /shared"));
+        }
+    }
+}
+
+#[test]
+fn set_create_refuses_a_public_node_if_the_default_acl_is_private() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /open old");
+
+    run_with_default_acl(&zk, "auth::cdrwa", &format!("{OPS} set --create /open secret")).fails(exit::CONFLICT, &[]);
+    assert_eq!(zk.ok("get /open"), "old");
+    run_with_default_acl(&zk, "auth::cdrwa", &format!("{OPS} set /open public")).ok();
+}
+
+#[test]
+fn set_create_does_not_take_another_user_for_the_creator() {
+    for perms in ["r", "wa"] {
+        let (_server, zk) = in_memory();
+        let anna = zk_blocking::acl::digest_id("anna", "pw");
+        zk.ok(&format!("{OPS} create /shared old --acl auth::cdrwa,digest:{anna}:{perms}"));
+
+        zk.run(&format!("{OPS} set --create /shared secret --acl auth::cdrwa")).fails(exit::CONFLICT, &[]);
+    }
+}
+
+#[test]
+fn a_range_of_all_addresses_counts_as_opening_a_node() {
+    let (_server, zk) = in_memory();
+    zk.ok(&format!("{OPS} create /private x --acl auth::cdrwa"));
+
+    let refused = zk.run(&format!("{OPS} acl add /private ip:0.0.0.0/0:r"));
+
+    refused.fails(exit::USAGE, &["--yes"]);
+    zk.ok(&format!("{OPS} acl add /private ip:0.0.0.0/0:r --yes"));
+}
