@@ -3,7 +3,7 @@
 //! A *step* is one poll of the work of `run` or `lead`. Nothing can interrupt it. Work that waits
 //! at an `.await` is in no step, and takes no further one once the client closes.
 
-use core::{future::poll_fn, pin::pin};
+use core::{future::poll_fn, pin::pin, task::Poll};
 
 use crate::{
     client::{
@@ -18,13 +18,25 @@ impl Client {
     /// guard before it polls the work.
     pub(crate) async fn in_steps<F: Future>(&self, guarded: F) -> F::Output {
         let mut guarded = pin!(guarded);
-        poll_fn(|cx| {
-            let step = Step::begin(&self.session_ref.shared);
+        let shared = &self.session_ref.shared;
+        let output = poll_fn(|cx| {
+            let step = Step::begin(shared);
             let polled = guarded.as_mut().poll(cx);
             // A second poll finds the loss, so the work's destructors also run within the step.
             if polled.is_pending() && step.is_client_closing() { guarded.as_mut().poll(cx) } else { polled }
         })
-        .await
+        .await;
+        // The caller may end its runtime next. Let the driver send the close that has waited.
+        let mut must_yield = !shared.lock().is_open();
+        poll_fn(|cx| {
+            if !core::mem::take(&mut must_yield) {
+                return Poll::Ready(());
+            }
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+        output
     }
 
     /// Waits until the client is closing, and no step keeps it from closing the session.

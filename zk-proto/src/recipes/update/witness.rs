@@ -5,7 +5,10 @@
 //! node's `czxid` behind it. The delete's transaction removes the witness. No client can delete a
 //! node that has a child, so if the witness still exists, the node is still the same.
 //!
-//! A witness is no lock. A client that deletes the node deletes all its witnesses too.
+//! A witness is no lock. A client that deletes the node deletes all its witnesses too, so each new
+//! one would make the other clients' deletes fail. Clients that race therefore share one witness.
+//! Its transaction also creates the *gate*, a child with a fixed name. A client that finds the gate
+//! uses the witness that is already there.
 //!
 //! A set gets no witness, because the server would then remove a container that never had a child.
 //! The `czxid` in its reply shows afterwards whether it has overwritten another node.
@@ -23,7 +26,7 @@ use crate::{
         session::{ErrorClass, is_acl_needed, retry_in_session, wait_for_session, wait_if_retryable_in_session},
     },
     record::{Acl, Stat},
-    request::{Children, Create2, Op},
+    request::{Children, Create2, InvalidRequest, Op},
 };
 
 const PREFIX: &str = "_witness-";
@@ -31,9 +34,13 @@ const PREFIX: &str = "_witness-";
 /// The number of hex digits behind the prefix.
 const ID_DIGITS: usize = 32;
 
-/// Dropping this deletes the client's own witness in the background.
+/// The name of the gate. It counts as a witness, but proves nothing, because it is not unique.
+const GATE: &str = "_witness-00000000000000000000000000000000";
+
+/// Dropping this deletes the client's own nodes in the background.
 pub(in crate::recipes) struct Witness {
-    own: OwnNode,
+    /// The witness and the gate. Empty if they belong to another call.
+    own: Vec<OwnNode>,
     /// The witnesses that the write must delete.
     paths: Vec<String>,
 }
@@ -64,7 +71,7 @@ impl Witness {
         Box::pin(async move {
             let mut result = Self::try_create(client, path, read, acl).await;
             // A program that only deletes has no reason to name an ACL, and a witness has no data.
-            if result.as_ref().is_err_and(is_acl_needed) {
+            if result.as_ref().is_err_and(is_default_acl_unusable) {
                 result = Box::pin(Self::try_create(client, path, read, Some(&Acl::read_only()))).await;
             }
             match result {
@@ -79,63 +86,108 @@ impl Witness {
         })
     }
 
-    /// Retries within the session, and keeps the name. A second witness, or one that is still being
-    /// deleted in the background, would make the write fail.
     async fn try_create(client: &Client, path: &str, read: &Stat, acl: Option<&[Acl]>) -> Result<Witnessed, Error> {
         // An ephemeral node has no children. And witnesses must leave room for the session's locks.
         if read.ephemeral_owner != SessionId(0) || client.has_many_ephemerals() {
             return Ok(Witnessed::No);
         }
-        let has_real_child = |names: &Children| names.iter().any(|name| !is_witness(name));
         let session = wait_for_session(client).await?;
-        let list = || client.get_children(path).in_session(session).into_future();
-        // Programs that list these children would take the witness for one of them.
-        if read.num_children > 0 && has_real_child(&retry_in_session(client, list).await?.0) {
-            return Ok(Witnessed::No);
+        let mut witness = Self { own: Vec::new(), paths: Vec::new() };
+        let mut names = None;
+        if read.num_children > 0 {
+            let (children, now) = retry_in_session(client, || client.get_children(path).in_session(session)).await?;
+            // Programs that list these children would take the witness for one of them.
+            if children.iter().any(|name| !is_witness(name)) {
+                return Ok(Witnessed::No);
+            }
+            names = Some((children, now));
         }
-        let own_path = child(path, &format!("{PREFIX}{}", new_node_guid(client, session, path).to_hex()));
-        let own = OwnNode::before_create(client, session, own_path.clone(), NodeToDelete::AtPath { path: own_path });
-        let mut may_exist = false;
-        let listed = loop {
-            let create = Op::Create(Create2 { acl, ..Create2::new(own.path(), b"").mode(CreateMode::Ephemeral) });
-            // The delete tests the permission, because a witness that stays would block the node.
-            let ops = [create.clone(), Op::delete(own.path().to_owned(), None), create];
-            let multi = client.multi().ops(ops).expect_acl_error().in_session(session);
-            let (created, listed) = join(multi.into_future(), list()).await;
-            // `NodeExists` shows that a lost attempt was applied.
-            let error = match created.err().filter(|error| error.code() != Some(ErrorCode::NodeExists)) {
-                Some(error) => {
-                    may_exist |= !error.is_certainly_not_applied();
-                    error
+        // A gate is alone for a moment while its client deletes both nodes.
+        let mut needs_gate = true;
+        loop {
+            if let Some((names, now)) = &names {
+                if now.mzxid != read.mzxid {
+                    return Ok(Witnessed::Changed);
                 }
-                None => {
-                    may_exist = true;
-                    let Err(error) = listed else { break listed };
-                    error
+                let found = names.iter().filter(|name| is_witness(name));
+                witness.paths = found.map(|name| child(path, name)).collect();
+                if witness.paths.iter().any(|path| crate::path::name(path) != GATE) {
+                    return Ok(Witnessed::Yes(witness));
                 }
+                needs_gate = witness.paths.is_empty();
+            }
+            let error = match witness.create_and_list(client, session, path, acl, needs_gate).await {
+                Ok(listed) => {
+                    names = Some(listed);
+                    continue;
+                }
+                Err(error) => error,
             };
             if let Err(error) = wait_if_retryable_in_session(client, error).await {
-                break Err(error);
-            }
-        };
-        let (names, now) = match listed {
-            Ok(listed) => listed,
-            Err(error) => {
-                if may_exist {
-                    _ = own.delete().await;
-                } else {
-                    own.forget();
+                // A witness that is still being deleted in the background would make the write
+                // fail.
+                for node in witness.own {
+                    _ = node.delete().await;
                 }
                 return Err(error);
             }
-        };
-        if now.mzxid != read.mzxid {
-            return Ok(Witnessed::Changed);
         }
-        let mut paths = vec![own.path().to_owned()];
-        let all = names.iter().filter(|name| is_witness(name)).map(|name| child(path, name));
-        paths.extend(all.filter(|path| path != own.path()));
-        Ok(Witnessed::Yes(Self { own, paths }))
+    }
+
+    /// Creates a witness unless the gate is in the way, and lists the children behind it.
+    ///
+    /// Each attempt has a new name. A second create of one name could hit a new node, and make it
+    /// look unchanged to a client that shares the witness.
+    async fn create_and_list(
+        &mut self,
+        client: &Client,
+        session: SessionId,
+        path: &str,
+        acl: Option<&[Acl]>,
+        needs_gate: bool,
+    ) -> Result<(Children, Stat), Error> {
+        let witness = child(path, &format!("{PREFIX}{}", new_node_guid(client, session, path).to_hex()));
+        let gate = needs_gate.then(|| child(path, GATE));
+        let guard = |path: &String| {
+            OwnNode::before_create(client, session, path.clone(), NodeToDelete::AtPath { path: path.clone() })
+        };
+        let own: Vec<_> = [&witness].into_iter().chain(&gate).map(guard).collect();
+        let create = |path| Op::Create(Create2 { acl, ..Create2::new(path, b"").mode(CreateMode::Ephemeral) });
+        // The delete tests the permission, because a witness that stays would block the node.
+        let multi = client.multi().op(create(&*witness)).delete(&witness, None).op(create(&*witness));
+        let multi = multi.ops(gate.as_deref().map(create)).expect_acl_error().in_session(session);
+        let list = client.get_children(path).in_session(session);
+        let (created, listed) = join(multi.into_future(), list.into_future()).await;
+        if created.as_ref().is_err_and(Error::is_certainly_not_applied) {
+            own.into_iter().for_each(OwnNode::forget);
+        } else {
+            self.own.extend(own);
+        }
+        match created {
+            // `NodeExists` comes from the gate.
+            Err(error) if error.code() != Some(ErrorCode::NodeExists) => Err(error),
+            _ => listed,
+        }
+    }
+
+    /// Deletes the witnesses of a node whose delete has failed with `error`. Returns whether a
+    /// retry can succeed. Their clients read the node again.
+    pub(in crate::recipes) fn remove_all<'a>(client: &'a Client, path: &'a str, error: &Error) -> BoxFuture<'a, bool> {
+        let has_children = error.code() == Some(ErrorCode::NotEmpty);
+        Box::pin(async move {
+            if !has_children {
+                return false;
+            }
+            let removed = async {
+                let (names, _) = client.get_children(path).await?;
+                if !names.iter().all(is_witness) {
+                    return Ok(false);
+                }
+                let deletes = names.iter().map(|name| Op::delete(child(path, name), None));
+                Ok::<_, Error>(names.is_empty() || client.multi().ops(deletes).expect_acl_error().await.map(|_| true)?)
+            };
+            removed.await.unwrap_or_else(|error| error.code() == Some(ErrorCode::NoNode) || error.is_transient())
+        })
     }
 
     /// Returns the operations that must precede the write in its transaction.
@@ -145,8 +197,12 @@ impl Witness {
 
     /// Call this once the write was applied, and has deleted the witness.
     pub(super) fn forget(self) {
-        self.own.forget();
+        self.own.into_iter().for_each(OwnNode::forget);
     }
+}
+
+fn is_default_acl_unusable(error: &Error) -> bool {
+    is_acl_needed(error) || matches!(error, Error::Invalid(invalid) if **invalid == InvalidRequest::BareSecret)
 }
 
 /// Checks the whole name, because a program's own node must be neither hidden nor deleted.

@@ -56,3 +56,49 @@ fn a_child_that_is_only_named_like_a_witness_is_not_deleted() {
         assert_eq!(update(&env.client, "/box", |_| Change::Delete).await, Err(Error::Server(ErrorCode::NotEmpty)));
     });
 }
+
+#[test]
+fn one_of_several_racing_deletes_wins_at_its_first_attempt() {
+    run(async |env| {
+        env.client.create("/box", b"job").await.unwrap();
+        let clients: Vec<_> = (0..5).map(|_| env.new_client()).collect();
+        let once = RetryPolicy::default().attempts(1);
+        let updates: Vec<_> = clients.iter().map(|client| Update::new(client, "/box").unwrap().retry(once)).collect();
+
+        let outcomes =
+            futures_util::future::join_all(updates.iter().map(|update| update.run(|_| Change::Delete))).await;
+
+        assert_eq!(outcomes.iter().filter(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))).count(), 1);
+        assert_eq!(env.acls_by_path().len(), 0);
+    });
+}
+
+/// Pins every child of `parent`, as another client's transaction does before it deletes them.
+async fn pin_children(env: &TestEnv, parent: &str) {
+    for name in env.children(parent) {
+        let witness = format!("{parent}/{name}/_witness-{}", "f".repeat(32));
+        env.other_client.create(&witness, b"").ephemeral().await.unwrap();
+    }
+}
+
+#[test]
+fn the_pin_of_another_client_stops_no_take_ack_or_removal() {
+    run(async |env| {
+        for queue in [Queue::new(&env.client, "/q").unwrap(), Queue::new(&env.client, "/q").unwrap().exact()] {
+            queue.put(b"item").await.unwrap().into_result().unwrap();
+            pin_children(&env, "/q").await;
+            assert!(queue.take().await.unwrap().is_certain());
+        }
+        let work = WorkQueue::new(&env.client, "/work").unwrap();
+        work.put(b"item").await.unwrap().into_result().unwrap();
+        let delivery = work.take().await.unwrap();
+        pin_children(&env, "/work/entries").await;
+        delivery.ack().await.unwrap().into_result().unwrap();
+        let map = SharedMap::new(&env.client, "/map", Utf8).unwrap();
+        map.set("key", &"value".into()).await.unwrap().into_result().unwrap();
+        pin_children(&env, "/map").await;
+        map.remove("key").await.unwrap().into_result().unwrap();
+
+        assert_eq!([env.children("/q"), env.children("/work/entries"), env.children("/map")].concat(), [""; 0]);
+    });
+}

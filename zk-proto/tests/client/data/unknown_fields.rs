@@ -54,6 +54,63 @@ fn an_element_of_a_list_keeps_its_own_fields() {
     assert_eq!(updated(list, |old: &mut Vec<Rate>| old[0].rate = 5), r#"[{"rate":5,"x":1},{"rate":2,"x":2}]"#);
 }
 
+#[derive(Serialize, Deserialize)]
+struct Host {
+    name: String,
+    load: u32,
+}
+
+#[test]
+fn a_changed_element_is_recognized_by_its_first_field() {
+    let list = r#"[{"name":"a","load":1,"port":1},{"name":"b","load":2,"port":2}]"#;
+    let change_and_sort = |hosts: &mut Vec<Host>| {
+        hosts.iter_mut().for_each(|host| host.load = 10 - host.load);
+        hosts.sort_by_key(|host| host.load);
+        hosts.push(Host { name: "c".into(), load: 0 });
+    };
+
+    let expected = r#"[{"name":"b","load":8,"port":2},{"name":"a","load":9,"port":1},{"name":"c","load":0}]"#;
+    assert_eq!(updated(list, change_and_sort), expected);
+}
+
+#[test]
+fn a_new_element_does_not_get_the_fields_of_the_one_that_it_replaces() {
+    let list = r#"[{"name":"a","load":1,"port":1},{"name":"b","load":2,"port":2}]"#;
+    let replace_one = |hosts: &mut Vec<Host>| hosts[1] = Host { name: "c".into(), load: 0 };
+    let replace_all = |hosts: &mut Vec<Host>| hosts.iter_mut().for_each(|host| host.name.push('2'));
+
+    assert_eq!(updated(list, replace_one), r#"[{"name":"a","load":1,"port":1},{"name":"c","load":0}]"#);
+    assert_eq!(updated(list, replace_all), r#"[{"name":"a2","load":1},{"name":"b2","load":2}]"#);
+}
+
+#[test]
+fn an_unchanged_element_is_recognized_in_any_order_of_its_fields() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Labelled {
+        labels: std::collections::HashMap<String, bool>,
+    }
+    let list = r#"[{"labels":{"a":true,"b":true,"c":true,"d":true,"e":true,"f":true},"port":1}]"#;
+
+    let data = updated(list, |old: &mut Vec<Labelled>| old.push(Labelled::default()));
+
+    assert!(data.ends_with(br#""port":1},{"labels":{}}]"#), "{data:?}");
+}
+
+#[test]
+fn an_unknown_field_stays_if_a_nested_known_one_has_its_name() {
+    #[derive(Serialize, Deserialize)]
+    struct Database {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        timeout: Option<u32>,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Service {
+        db: Database,
+    }
+
+    assert_eq!(updated(r#"{"timeout":30,"db":{"timeout":null}}"#, |_: &mut Service| {}), r#"{"db":{},"timeout":30}"#);
+}
+
 #[test]
 fn compare_and_set_keeps_unknown_fields_and_set_removes_them() {
     run(async |env| {

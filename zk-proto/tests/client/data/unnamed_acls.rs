@@ -129,3 +129,28 @@ fn the_parents_of_a_read_only_node_are_not_opened() {
         create().parents_acl(&Acl::open()).await.unwrap();
     });
 }
+
+#[test]
+fn the_acl_of_an_exact_queue_is_enough_for_its_receipts() {
+    run_with(
+        |builder| builder.auth(AuthInfo::digest("anna", "secret")),
+        async |env| {
+            let queue = Queue::new(&env.client, "/q").unwrap().exact().acl(&Acl::creator_all());
+
+            queue.put(b"item").await.unwrap().into_result().unwrap();
+
+            assert!(queue.take().await.unwrap().is_certain());
+        },
+    );
+}
+
+#[test]
+fn a_kept_node_fails_on_the_container_of_a_lock() {
+    run(async |env| {
+        let _guard = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
+
+        let kept = KeptNode::new(&env.client, "/a").unwrap().mode(KeptMode::Persistent).data("data").keep();
+
+        assert_eq!(kept.established().await.err(), Some(Error::NotWritable("/a".into())));
+    });
+}

@@ -107,3 +107,17 @@ async fn work_that_waits_at_an_await_does_not_delay_the_close() {
     assert!(ended.is_err() && closed.is_ok());
     assert!(!has_ephemerals(&cluster));
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_driver_gets_a_turn_before_work_that_has_delayed_the_close_returns() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let guard = Lock::new(&client, "/a").unwrap().acquire().await.unwrap();
+    let mut run = std::pin::pin!(guard.run(async {
+        drop(client.close());
+        pending::<()>().await
+    }));
+
+    assert!(futures_util::poll!(&mut run).is_pending());
+    assert_eq!(run.await, Err(Loss::SessionOver));
+}

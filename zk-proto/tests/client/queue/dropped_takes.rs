@@ -123,3 +123,27 @@ fn a_default_acl_does_not_open_an_item_that_a_worker_moves() {
         },
     );
 }
+
+#[test]
+fn a_consumer_that_cannot_copy_the_digests_puts_an_item_back_with_its_private_default() {
+    let entry = |user| {
+        Acl::digest(
+            Perms::CREATE | Perms::DELETE | Perms::READ | Perms::WRITE,
+            &zk_proto::acl::digest_id(user, "secret"),
+        )
+    };
+    let team = [entry("first"), entry("second")];
+    let log_in = |builder: Builder, user| builder.auth(AuthInfo::digest(user, "secret")).default_acl(&team);
+    run_with(
+        |builder| log_in(builder, "first"),
+        async |env| {
+            let second = Queue::new(&env.new_client_with(|builder| log_in(builder, "second")), "/q").unwrap();
+            fill(second.clone()).await;
+
+            drop_take_after_its_delete(&env, &Queue::new(&env.client, "/q").unwrap()).await;
+            env.wait_for_retries().await;
+
+            assert_eq!(drain(&second).await, ITEMS);
+        },
+    );
+}

@@ -18,7 +18,7 @@ use crate::{
 /// # Errors
 ///
 /// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the ACL.
-pub(crate) async fn read_entry_acl(client: &Client, session: SessionId, path: &str) -> Result<Option<Vec<Acl>>, Error> {
+async fn read_entry_acl(client: &Client, session: SessionId, path: &str) -> Result<Option<Vec<Acl>>, Error> {
     let mut acl = match retry_in_session(client, || client.get_acl(path).in_session(session).expect_acl_error()).await {
         Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
         read => read?.0,
@@ -30,6 +30,30 @@ pub(crate) async fn read_entry_acl(client: &Client, session: SessionId, path: &s
     // A stored entry that matches no client must not keep the item from being put back or moved.
     acl.retain(|entry| has_masked_digest(entry) || !client.refuses_entry(entry));
     Ok(Some(acl))
+}
+
+/// Returns the ACL with which to put the entry at `path` back, or `None` for the client's default.
+///
+/// The default could expose the item, so the entry's own ACL comes first. But without its masked
+/// digests, that ACL would lock the other consumers out.
+///
+/// # Errors
+///
+/// As [`read_entry_acl`].
+pub(crate) async fn acl_to_restore(
+    client: &Client,
+    session: SessionId,
+    path: &str,
+) -> Result<Option<Arc<[Acl]>>, Error> {
+    let Some(acl) = read_entry_acl(client, session, path).await? else { return Ok(None) };
+    let prefers_default = acl.iter().any(has_masked_digest)
+        && default_perms(client, path).is_some_and(|perms| perms_of_all(&acl).contains(perms));
+    Ok((!prefers_default).then(|| acl.into()))
+}
+
+/// Returns the permissions that the client's default for `path` grants to all clients.
+fn default_perms(client: &Client, path: &str) -> Option<Perms> {
+    Some(perms_of_all(&client.default_acl()?.for_node(&client.root().to_server(path))?))
 }
 
 /// Returns the ACL to copy from the node at `old` to its replacement at `new`. Call it only if the
@@ -47,8 +71,7 @@ pub(crate) async fn acl_to_copy(
     old: &str,
     new: &str,
 ) -> Result<Option<Arc<[Acl]>>, Error> {
-    let default_perms =
-        client.default_acl().and_then(|default| Some(perms_of_all(&default.for_node(&client.root().to_server(new))?)));
+    let default_perms = default_perms(client, new);
     if default_perms == Some(Perms::NONE) {
         return Ok(None);
     }

@@ -20,6 +20,7 @@ use crate::{
         node_to_delete::NodeToDelete,
         session::exists_after_sync,
     },
+    record::Acl,
     request::Op,
 };
 
@@ -67,8 +68,15 @@ impl Receipt {
 
     /// Creates the receipt. Receipts pile up if the ACL forbids deletes, so where that is a risk,
     /// the operations also test a delete.
-    pub(crate) fn ops(&self) -> Vec<Op<'_>> {
-        self.client.receipt_ops(&self.path, None)
+    pub(crate) fn ops<'a>(&'a self, queue_acl: Option<&'a [Acl]>) -> Vec<Op<'a>> {
+        self.client.receipt_ops(&self.path, self.acl(queue_acl))
+    }
+
+    /// Returns `queue_acl` if the client must name an ACL, and otherwise `None` for its default.
+    pub(crate) fn acl<'a>(&self, queue_acl: Option<&'a [Acl]>) -> Option<&'a [Acl]> {
+        let client = &self.client;
+        let has_default = || client.default_acl()?.for_node(&client.root().to_server(&self.path)).map(drop);
+        queue_acl.filter(|_| client.has_credentials() && has_default().is_none())
     }
 
     /// Returns whether the transaction was applied, after its reply was lost.
