@@ -222,15 +222,16 @@ fn set_create_makes_missing_parents_with_p() {
         zk.run("set --create /a/b/c x").fails(exit::NO_NODE, &["the parent does not exist (-p creates it)"]);
         zk.run("set -p /a/b/c x").fails(exit::USAGE, &["--create"]);
         zk.run("set -p --version 0 /a/b/c x").fails(exit::USAGE, &["cannot be used with"]);
+        zk.run("set --create -p /a/b/c x --acl world:anyone:crw").fails(exit::NO_AUTH, &["the missing parents"]);
 
         for data in ["first", "second"] {
-            assert_eq!(zk.ok(&format!("set --create -p /a/b/c {data} --acl world:anyone:crw")), "");
+            assert_eq!(zk.ok(&format!("set --create -p /a/b/c {data} --acl world:anyone:cdrw")), "");
             assert_eq!(zk.ok("get /a/b/c"), data);
         }
 
         assert_eq!(zk.ok("get /a/b"), "");
-        assert_eq!(zk.ok("acl get /a/b"), "world:anyone:crw\n");
-        assert_eq!(zk.ok("acl get /a/b/c"), "world:anyone:crw\n");
+        assert_eq!(zk.ok("acl get /a/b"), "world:anyone:cdrw\n");
+        assert_eq!(zk.ok("acl get /a/b/c"), "world:anyone:cdrw\n");
     });
 }
 

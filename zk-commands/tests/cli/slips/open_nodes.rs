@@ -226,5 +226,5 @@ fn a_range_of_all_addresses_counts_as_opening_a_node() {
     let refused = zk.run(&format!("{OPS} acl add /private ip:0.0.0.0/0:r"));
 
     refused.fails(exit::USAGE, &["--yes"]);
-    zk.ok(&format!("{OPS} acl add /private ip:0.0.0.0/0:r --yes"));
+    zk.run(&format!("{OPS} acl add /private ip:0.0.0.0/0:r --yes")).warns(&["grants more to all clients"]);
 }

@@ -8,7 +8,7 @@ use core::{future::poll_fn, pin::pin, task::Poll};
 use crate::{
     client::{
         Client,
-        state::{ClientState, deferred_wakes::DeferredWakes, shared::Shared},
+        state::{ClientState, deferred_wakes::DeferredWakes, shared::Shared, shutdown::Phase},
     },
     system::{ThreadId, thread_id},
 };
@@ -27,7 +27,7 @@ impl Client {
         })
         .await;
         // The caller may end its runtime next. Let the driver send the close that has waited.
-        let mut must_yield = !shared.lock().is_open();
+        let mut must_yield = matches!(shared.lock().phase, Phase::Draining { .. } | Phase::Closing);
         poll_fn(|cx| {
             if !core::mem::take(&mut must_yield) {
                 return Poll::Ready(());

@@ -142,7 +142,7 @@ fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
         env.other_client.create("/x", b"").await.unwrap();
         let stall_delete = async {
             let mut fault = Some(Fault::Disconnect(Lost::RequestHeldByStall));
-            env.set_fault_filter(move |_, request| fault.take_if(|_| request.entries == [OpCode::Delete; 2]));
+            env.set_fault_filter(move |_, request| fault.take_if(|_| request.entries == [OpCode::Delete; 3]));
             update(&env.client, "/x", |_| Change::Delete).await
         };
         assert_eq!(with_late_write(&env, OpCode::Multi, stall_delete).await, Ok(Outcome::Applied(None)));
