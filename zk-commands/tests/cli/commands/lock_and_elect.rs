@@ -25,6 +25,14 @@ fn start_script(zk: &Zk, line: &str, script: &str) -> Running {
     zk.start_words(&words)
 }
 
+/// As [`start_script`], even if the tests have inherited ignored signals, as under `nohup`.
+#[cfg(target_os = "linux")]
+fn start_script_with_default_signals(zk: &Zk, line: &str, script: &str) -> Running {
+    let mut command = zk.external_command("env");
+    command.args(["--default-signal", "zk"]).args(line.split_whitespace()).args(["--", "sh", "-c", script]);
+    Running::of(command)
+}
+
 /// The exit code of a process, and the output that the test had not read yet.
 #[derive(Debug, PartialEq)]
 struct Ended {
@@ -293,7 +301,7 @@ fn other_signals_reach_only_the_command_which_keeps_its_lock() {
     let script = "for name in HUP QUIT USR1 USR2; do trap \"echo $name\" $name; done; exec 3<&0; cat <&3 & \
                   echo ready; while kill -0 $! 2>/dev/null; do wait $!; done; exit 7";
     for line in ["lock /a", "elect /b"] {
-        let mut running = start_script(&zk, line, script);
+        let mut running = start_script_with_default_signals(&zk, line, script);
         assert_eq!(running.stdout_line(), "ready");
 
         for name in ["HUP", "QUIT", "USR1", "USR2"] {
@@ -312,7 +320,7 @@ fn other_signals_reach_only_the_command_which_keeps_its_lock() {
 fn the_command_does_not_outlive_zk() {
     let (_server, zk) = in_memory();
     for (line, signal) in [("lock /a", "HUP"), ("lock /b", "USR1"), ("lock /c", "KILL"), ("elect /d", "KILL")] {
-        let mut running = start_script(&zk, line, "echo $$; exec sleep 600");
+        let mut running = start_script_with_default_signals(&zk, line, "echo $$; exec sleep 600");
         let command = running.stdout_line();
 
         running.signal(signal);
