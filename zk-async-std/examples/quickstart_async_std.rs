@@ -11,7 +11,7 @@ use std::{env, process::ExitCode, time::Duration};
 
 use async_std::task::block_on;
 use zk_async_std::{
-    AddWatchMode, Client, CreateMode, Error, ErrorCode, OnExpiry, State,
+    AddWatchMode, Client, CreateMode, Error, ErrorCode, ErrorKind, OnExpiry, State,
     recipes::{Lock, delete_recursive, ensure_path},
     request::Create2,
 };
@@ -64,15 +64,15 @@ pub(crate) async fn run(servers: &str) -> Result<(), Error> {
     let outcome = tour(&client.chroot(&base)?).await;
 
     delete_recursive(&client, &base).await?;
-    client.close().await;
+    outcome.and(client.close().await)?;
     println!("closed        and nothing is left behind");
-    outcome
+    Ok(())
 }
 
 async fn tour(client: &Client) -> Result<(), Error> {
     // A recursive watch reports all changes below the root, until it is dropped.
     let tree = match client.add_watch("/", AddWatchMode::PersistentRecursive).await {
-        Err(Error::Server(ErrorCode::Unimplemented)) => {
+        Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::Unimplemented) => {
             println!("left out      the recursive watch, which needs ZooKeeper 3.6 or later");
             None
         }
@@ -91,7 +91,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
 
     // Reading, with a watch that fires once. The server deletes ephemeral nodes when the session
     // ends.
-    let (data, stat, mut watcher) = client.get_data("/greeting").watch().await?;
+    let (data, stat, watcher) = client.get_data("/greeting").watch().await?;
     println!("read          {:?}, {} bytes", String::from_utf8_lossy(&data), stat.data_length);
     let (member, _) = client.create("/member-", b"").ephemeral().sequential().await?;
     println!("joined        {member}");
@@ -107,7 +107,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
             .create("/jobs/one", b"")
     };
     let done = match transaction(CreateMode::Container).await {
-        Err(Error::Server(ErrorCode::Unimplemented)) => {
+        Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::Unimplemented) => {
             println!("left out      the container, which this server lacks: /jobs is a persistent node");
             transaction(CreateMode::Persistent).await?
         }
@@ -127,11 +127,13 @@ async fn tour(client: &Client) -> Result<(), Error> {
     println!("children      {}", children.to_sorted().join(" "));
 
     // An event arrives before the reply to any later request, so all events have arrived by now.
+    // The last change above was the creation of `/jobs/five`.
     if let Some(mut tree) = tree {
-        while let Some(event) = tree.next().await.transpose()? {
+        loop {
+            // This fails with `Resync` if events were missed while the client was disconnected.
+            let event = tree.recv().await?;
             println!("watched       {:?} {}", event.kind, event.path);
-            // `Resync` replaces the events that were missed while the client was disconnected.
-            if event.path == "/jobs/five" || event.kind == zk_async_std::WatchedEventKind::Resync {
+            if event.path == "/jobs/five" {
                 break;
             }
         }

@@ -48,7 +48,7 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
             zk_async_std::builder(servers)?.connect_timeout(TIMEOUT).give_up_after(TIMEOUT).on_expiry(OnExpiry::End);
         let client = builder.with_runtime(OnSmol(executor.clone())).connect().await?;
         let (path, _) = client.create("/under-smol-", b"hello").ephemeral().sequential().await?;
-        let (data, stat, mut watcher) = client.get_data(&path).watch().await?;
+        let (data, stat, watcher) = client.get_data(&path).watch().await?;
         println!("read     {:?} from {path}", String::from_utf8_lossy(&data));
         assert_eq!(&data[..], &b"hello"[..]);
         assert_eq!(stat.version, 0);
@@ -68,7 +68,7 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
         client.delete(&path).version(1).await?;
         let gone = client.get_data(&path).await.expect_err("it was deleted");
         assert_eq!(gone.code(), Some(ErrorCode::NoNode));
-        client.close().await;
+        client.close().await?;
         println!("closed   and nothing is left behind");
         Ok(())
     }))

@@ -67,16 +67,16 @@ where
         AsyncStd.seed()
     }
 
-    fn start(&self, mut driver: Driver) {
-        let io = AsyncStdIo::for_driver(&mut driver);
+    fn start(&self, driver: Driver) {
+        let (driver, io) = AsyncStdIo::for_driver(driver);
         let io = ConnectorIo::new(io, self.0.clone());
         standby::start(driver, |driver| drive(driver, io));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {
         let connect = self.0.clone();
-        OwnThread::start(driver, move |mut driver| {
-            let io = AsyncStdIo::for_driver(&mut driver);
+        OwnThread::start(driver, move |driver| {
+            let (driver, io) = AsyncStdIo::for_driver(driver);
             // The `OwnThread` wrapper tells the driver that it need not yield to callers.
             _ = async_std::task::block_on(drive(driver, OwnThread(ConnectorIo::new(io, connect))))
         });

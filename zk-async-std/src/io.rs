@@ -25,7 +25,7 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, netlink, socket_with};
 use zk_proto::{Delivery, client::ask_inet_diag};
 use zk_proto::{
     Instant,
-    client::{Driver, Io},
+    client::{ClockedDriver, Driver, Io},
 };
 
 /// The maximum number of bytes in a read.
@@ -67,13 +67,12 @@ impl AsyncStdIo {
     }
 
     /// Creates an `Io`, and tells the driver about its clock.
-    pub(crate) fn for_driver(driver: &mut Driver) -> Self {
+    pub(crate) fn for_driver(mut driver: Driver) -> (ClockedDriver, Self) {
         let io = Self::new();
         // The origin lets the client convert its instants to those of `std`. The clock lets lock
         // guards expire on time, even while the driver does not run.
         driver.set_origin(io.origin);
-        driver.set_clock(move || io.now());
-        io
+        (driver.with_clock(move || io.now()), io)
     }
 
     /// Asks this DNS server for SRV records, instead of the system's.

@@ -23,12 +23,12 @@
 //! client.delete(&path).await?;
 //! let missing = client.get_data(&path).await.unwrap_err();
 //! assert_eq!(missing.code(), Some(ErrorCode::NoNode));
-//! client.close().await;
+//! client.close().await?;
 //! # Ok(())
 //! # }) }
 //! ```
 //!
-//! A write fails with [`Error::Lost`] if the connection breaks before the reply. The server may
+//! A write fails with [`ErrorKind::Lost`] if the connection breaks before the reply. The server may
 //! have applied it.
 //!
 //! # Follow a value
@@ -43,13 +43,10 @@
 //! # let server = zk_testing::TestServer::start()?;
 //! # let client = zk_async_std::connect(&server.connect_string()).await?;
 //! let motto = SharedValue::new(&client, "/motto", Utf8)?;
-//! let mut view = motto.ready().await?;
+//! motto.set(&"first come".to_owned()).await?;
 //!
-//! motto.set(&"first come".to_owned()).await?.into_result()?;
-//! // A view can lag behind any write, even this client's own.
-//! while view.value().is_none() {
-//!     view = motto.changed(&view).await?;
-//! }
+//! // This view has the client's own writes. `changed` waits for the next view.
+//! let view = motto.ready().await?;
 //! assert_eq!(view.value().unwrap(), "first come");
 //! # Ok(())
 //! # }) }
@@ -89,7 +86,7 @@
 //! # let servers: &str = &server.connect_string();
 //! let builder = zk_async_std::builder(servers)?.request_timeout(Duration::from_secs(5));
 //! let client = builder.connect().await?;
-//! # client.close().await;
+//! # client.close().await?;
 //! # Ok(())
 //! # }) }
 //! ```
@@ -108,8 +105,8 @@
 //! | register a process, and find the others | [`Group`](recipes::Group), [`KeptNode`](recipes::KeptNode), `recipes::discovery` |
 //! | hand out jobs | [`WorkQueue`](recipes::WorkQueue) |
 //!
-//! Keep each handle, such as a cache or a membership, in a variable: dropping it stops the recipe.
-//! [`zk_proto::recipes`] lists all recipes, and the rules that they share.
+//! Dropping a handle, such as a cache or a membership, stops its recipe. [`zk_proto::recipes`]
+//! lists all recipes, and the rules that they share.
 //!
 //! # Where to start
 //!
@@ -121,9 +118,9 @@
 //! | [`Client`] | the handle to a session, with a method for each operation; cheap to clone |
 //! | [`Call`] | a request that has not been sent yet; add a watch, a version or a timeout, then await it |
 //! | [`Stat`] | a node's metadata: versions, timestamps and size |
-//! | [`Watcher`] | receives the events of a watch |
+//! | [`OneShotWatcher`], [`Watcher`] | receive the events of a one-shot and of a persistent watch |
 //! | [`State`] | whether the session is connected, expired or ended |
-//! | [`Error`] | why a request failed, and whether it may have been applied |
+//! | [`Error`] | which call failed and why ([`ErrorKind`]), and whether it may have been applied |
 //! | [`ErrorCode`] | an error returned by the server, such as `NoNode` or `BadVersion` |
 //! | [`recipes`] | locks, elections, caches, queues, membership and shared data |
 //!
@@ -280,8 +277,8 @@ pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
 ///
 /// Such a driver has no [standby](AsyncStd): if its task does not run for a session timeout, the
 /// session expires.
-pub fn drive(mut driver: Driver) -> impl Future<Output = End> + Send {
-    let io = AsyncStdIo::for_driver(&mut driver);
+pub fn drive(driver: Driver) -> impl Future<Output = End> + Send {
+    let (driver, io) = AsyncStdIo::for_driver(driver);
     zk_proto::client::drive(driver, io)
 }
 
@@ -303,8 +300,8 @@ impl Runtime for AsyncStd {
         seed
     }
 
-    fn start(&self, mut driver: Driver) {
-        let io = AsyncStdIo::for_driver(&mut driver);
+    fn start(&self, driver: Driver) {
+        let (driver, io) = AsyncStdIo::for_driver(driver);
         standby::start(driver, move |driver| zk_proto::client::drive_with_read_pause(driver, io, io::next_tick));
     }
 
@@ -316,8 +313,8 @@ impl Runtime for AsyncStd {
 impl DedicatedThread for AsyncStd {
     /// Drives the client on the calling thread. That thread or async-std's IO thread polls the
     /// sockets and timers. Neither runs the program's tasks, so those cannot delay the client.
-    fn drive_here(mut driver: Driver) {
-        let io = AsyncStdIo::for_driver(&mut driver);
+    fn drive_here(driver: Driver) {
+        let (driver, io) = AsyncStdIo::for_driver(driver);
         // Wrapping the IO in `OwnThread` tells the driver that no caller shares its thread, so it
         // need not yield.
         async_std::task::block_on(zk_proto::client::drive_with_read_pause(driver, OwnThread(io), io::next_tick));

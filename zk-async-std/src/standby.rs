@@ -12,14 +12,14 @@ use std::{
 use async_executor::Executor;
 use async_std::{channel, task};
 use zk_proto::client::{
-    Driver,
+    ClockedDriver,
     standby::{self, PerProcess, Place, Warnings},
 };
 
 use crate::End;
 
 /// Starts the future that `drive` returns on async-std's workers, with a standby.
-pub(crate) fn start<F>(driver: Driver, drive: impl FnOnce(Driver) -> F + 'static)
+pub(crate) fn start<F>(driver: ClockedDriver, drive: impl FnOnce(ClockedDriver) -> F + 'static)
 where
     F: Future<Output = End> + Send + 'static,
 {

@@ -4,7 +4,7 @@ use std::{future::Future, pin::Pin, process::ExitCode};
 
 use async_std::task;
 use zk_async_std::{AsyncStd, AsyncStdIo};
-use zk_proto::client::{Driver, Runtime, drive};
+use zk_proto::client::{Driver, Io, Runtime, drive};
 use zk_testing::conformance::{Adapter, AdapterWithIo, FaultyIo, IoFault, Suite};
 
 #[derive(Clone, Copy)]
@@ -27,7 +27,8 @@ impl Adapter for OnAsyncStd {
 impl AdapterWithIo for OnAsyncStd {
     /// Starts the driver on an `Io` that injects `fault`.
     fn start_bent(&self, driver: Driver, fault: IoFault) {
-        task::spawn(drive(driver, FaultyIo::new(AsyncStdIo::new(), fault)));
+        let io = AsyncStdIo::new();
+        task::spawn(drive(driver.with_clock(move || io.now()), FaultyIo::new(io, fault)));
     }
 }
 

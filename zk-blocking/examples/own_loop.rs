@@ -63,9 +63,10 @@ pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let serving = thread::spawn(move || service.run());
 
     let visited = visit(address, &client);
-    client.close().wait();
+    let closed = client.close().wait();
     println!("ended     {:?}", serving.join().expect("the loop does not panic")?);
-    visited
+    visited?;
+    Ok(closed?)
 }
 
 /// Writes two greetings, and checks that the service answers with each. This runs outside the
@@ -81,7 +82,7 @@ fn visit(address: SocketAddr, client: &Client) -> Result<(), Box<dyn Error>> {
     for greeting in ["good morning", "good evening"] {
         // Writing the same data twice does no harm, so a lost write is retried.
         while let Err(error) = client.set_data(&path, greeting.as_bytes()).timeout(TIMEOUT).wait() {
-            if error != zk_blocking::Error::Lost {
+            if *error.kind() != zk_blocking::ErrorKind::Lost {
                 return Err(error.into());
             }
         }
@@ -244,7 +245,7 @@ async fn hold_lock(client: Background, lock: Lock, slot: GuardSlot) {
                 guard.lost().await;
                 *slot.lock().expect("the mutex is not poisoned") = None;
             }
-            Err(zk_blocking::Error::Ended { .. }) => return,
+            Err(error) if matches!(error.kind(), zk_blocking::ErrorKind::Ended { .. }) => return,
             Err(error) => {
                 eprintln!("cannot lock: {error}");
                 _ = client.sleep(RETRY_DELAY).await;
@@ -256,14 +257,13 @@ async fn hold_lock(client: Background, lock: Lock, slot: GuardSlot) {
 /// Updates the greeting from the node, until the node is deleted.
 async fn update_greeting(client: Client, greeting: Greeting) -> Result<(), zk_blocking::Error> {
     // `get_data` cannot watch a missing node, so first wait for its creation. Whatever ends that
-    // wait, `get_data` then returns the data or an error. `resend` retries a read whose connection
-    // is lost.
-    let (found, mut watcher) = client.exists("/greeting").watch().resend().await?;
+    // wait, `get_data` then returns the data or an error.
+    let (found, watcher) = client.exists("/greeting").watch().await?;
     if found.is_none() {
         _ = watcher.changed().await;
     }
     loop {
-        let (data, _, mut watcher) = client.get_data("/greeting").watch().resend().await?;
+        let (data, _, watcher) = client.get_data("/greeting").watch().await?;
         *greeting.lock().expect("the mutex is not poisoned") = String::from_utf8_lossy(&data).into_owned();
         if watcher.changed().await.is_err() {
             return Ok(());

@@ -11,7 +11,7 @@
 use std::{env, process::ExitCode, thread, time::Duration};
 
 use zk_blocking::{
-    AddWatchMode, Client, CreateMode, Error, ErrorCode, OnExpiry, State, Wait, WaitForEvents,
+    AddWatchMode, Client, CreateMode, Error, ErrorCode, ErrorKind, OnExpiry, State, Wait,
     recipes::{Lock, delete_recursive, ensure_path},
     request::Create2,
 };
@@ -64,15 +64,15 @@ pub(crate) fn run(servers: &str) -> Result<(), Error> {
     let outcome = tour(&client.chroot(&base)?);
 
     delete_recursive(&client, &base).wait()?;
-    client.close().wait();
+    outcome.and(client.close().wait())?;
     println!("closed        and nothing is left behind");
-    outcome
+    Ok(())
 }
 
 fn tour(client: &Client) -> Result<(), Error> {
     // A recursive watch reports all changes below the root, until it is dropped.
     let tree = match client.add_watch("/", AddWatchMode::PersistentRecursive).wait() {
-        Err(Error::Server(ErrorCode::Unimplemented)) => {
+        Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::Unimplemented) => {
             println!("left out      the recursive watch, which needs ZooKeeper 3.6 or later");
             None
         }
@@ -91,7 +91,7 @@ fn tour(client: &Client) -> Result<(), Error> {
 
     // Reading, with a watch that fires once. The server deletes ephemeral nodes when the session
     // ends.
-    let (data, stat, mut watcher) = client.get_data("/greeting").watch().wait()?;
+    let (data, stat, watcher) = client.get_data("/greeting").watch().wait()?;
     println!("read          {:?}, {} bytes", String::from_utf8_lossy(&data), stat.data_length);
     let (member, _) = client.create("/member-", b"").ephemeral().sequential().wait()?;
     println!("joined        {member}");
@@ -107,7 +107,7 @@ fn tour(client: &Client) -> Result<(), Error> {
             .create("/jobs/one", b"")
     };
     let done = match transaction(CreateMode::Container).wait() {
-        Err(Error::Server(ErrorCode::Unimplemented)) => {
+        Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::Unimplemented) => {
             println!("left out      the container, which this server lacks: /jobs is a persistent node");
             transaction(CreateMode::Persistent).wait()?
         }
@@ -131,13 +131,13 @@ fn tour(client: &Client) -> Result<(), Error> {
     println!("children      {}", children.to_sorted().join(" "));
 
     // An event arrives before the reply to any later request, so all events have arrived by now.
+    // The last change above was the creation of `/jobs/five`.
     if let Some(mut tree) = tree {
-        for event in tree.events() {
-            let event = event?;
+        loop {
+            // This fails with `Resync` if events were missed while the client was disconnected.
+            let event = tree.recv().wait()?;
             println!("watched       {:?} {}", event.kind, event.path);
-            // Stop at the last write's event, because the iterator would wait for more. After a
-            // disconnect, a `Resync` replaces the missed events, which may include that one.
-            if event.path == "/jobs/five" || event.kind == zk_blocking::WatchedEventKind::Resync {
+            if event.path == "/jobs/five" {
                 break;
             }
         }

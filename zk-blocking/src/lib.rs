@@ -23,12 +23,12 @@
 //! client.delete(&path).wait()?;
 //! let missing = client.get_data(&path).wait().unwrap_err();
 //! assert_eq!(missing.code(), Some(ErrorCode::NoNode));
-//! client.close().wait();
+//! client.close().wait()?;
 //! # Ok(())
 //! # }
 //! ```
 //!
-//! A write fails with [`Error::Lost`] if the connection breaks before the reply. The server may
+//! A write fails with [`ErrorKind::Lost`] if the connection breaks before the reply. The server may
 //! have applied it.
 //!
 //! # Follow a value
@@ -44,13 +44,10 @@
 //! # let server = zk_testing::TestServer::start()?;
 //! # let client = zk_blocking::connect(&server.connect_string())?;
 //! let motto = SharedValue::new(&client, "/motto", Utf8)?;
-//! let mut view = motto.ready().wait()?;
+//! motto.set(&"first come".to_owned()).wait()?;
 //!
-//! motto.set(&"first come".to_owned()).wait()?.into_result()?;
-//! // A view can lag behind any write, even this client's own.
-//! while view.value().is_none() {
-//!     view = motto.changed(&view).wait()?;
-//! }
+//! // This view has the client's own writes. `changed` waits for the next view.
+//! let view = motto.ready().wait()?;
 //! assert_eq!(view.value().unwrap(), "first come");
 //! # Ok(())
 //! # }
@@ -92,7 +89,7 @@
 //! # let servers: &str = &server.connect_string();
 //! let builder = zk_blocking::builder(servers)?.request_timeout(Duration::from_secs(5));
 //! let client = builder.connect().wait()?;
-//! # client.close().wait();
+//! # client.close().wait()?;
 //! # Ok(())
 //! # }
 //! ```
@@ -111,8 +108,8 @@
 //! | register a process, and find the others | [`Group`](recipes::Group), [`KeptNode`](recipes::KeptNode), `recipes::discovery` |
 //! | hand out jobs | [`WorkQueue`](recipes::WorkQueue) |
 //!
-//! Keep each handle, such as a cache or a membership, in a variable: dropping it stops the recipe.
-//! [`zk_proto::recipes`] lists all recipes, and the rules that they share.
+//! Dropping a handle, such as a cache or a membership, stops its recipe. [`zk_proto::recipes`]
+//! lists all recipes, and the rules that they share.
 //!
 //! # Where to start
 //!
@@ -124,9 +121,9 @@
 //! | [`Client`] | the handle to a session, with a method for each operation; cheap to clone |
 //! | [`Wait`] | provides `.wait()`, which sends a request and blocks until the reply arrives |
 //! | [`Stat`] | a node's metadata: versions, timestamps and size |
-//! | [`Watcher`] | receives the events of a watch |
+//! | [`OneShotWatcher`], [`Watcher`] | receive the events of a one-shot and of a persistent watch |
 //! | [`State`] | whether the session is connected, expired or ended |
-//! | [`Error`] | why a request failed, and whether it may have been applied |
+//! | [`Error`] | which call failed and why ([`ErrorKind`]), and whether it may have been applied |
 //! | [`ErrorCode`] | an error returned by the server, such as `NoNode` or `BadVersion` |
 //! | [`recipes`] | locks, elections, caches, queues, membership and shared data |
 //!
@@ -187,11 +184,6 @@ mod socket;
 mod threads;
 mod wait;
 
-/// The earlier name of [`MioDriver`].
-#[doc(hidden)]
-#[deprecated(note = "renamed to MioDriver")]
-pub type Link = MioDriver;
-
 #[cfg(feature = "settings")]
 pub use zk_settings as settings;
 
@@ -199,7 +191,7 @@ pub use crate::{
     connector::Connector,
     dialer::Dialer,
     mio_driver::{MioDriver, mio_waker},
-    wait::{Elapsed, Events, Wait, WaitForEvents},
+    wait::Wait,
 };
 
 // Re-exports the items of `zk-proto` that every adapter offers, such as `Client` and `Error`.

@@ -13,7 +13,7 @@ use std::{
 
 use mio::{Registry, event::Event};
 use zk_proto::{
-    client::{Driver, drive},
+    client::{ClockedDriver, Driver, drive},
     session::End,
 };
 
@@ -94,13 +94,13 @@ impl MioDriver {
         registry: &Registry,
         tokens: Range<usize>,
         waker: Waker,
-        drive: impl FnOnce(Driver, MioIo) -> DriverFuture,
+        drive: impl FnOnce(ClockedDriver, MioIo) -> DriverFuture,
     ) -> io::Result<Self> {
         let reactor = Arc::new(Reactor::new(registry.try_clone()?, tokens));
         // The driver has no clock of its own. Give it one that counts from `origin`.
         let origin = reactor.origin;
         driver.set_origin(origin);
-        driver.set_clock(move || zk_proto::Instant::ORIGIN + origin.elapsed());
+        let driver = driver.with_clock(move || zk_proto::Instant::ORIGIN + origin.elapsed());
         driver.suggest_no_dedicated_thread();
         let driving = drive(driver, MioIo::new(reactor.clone(), None));
         Ok(Self { reactor, driving: Some(driving), waker, end: None })

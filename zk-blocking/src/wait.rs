@@ -6,8 +6,8 @@
 //! send the request.
 
 use std::{
-    fmt,
     future::{Future, IntoFuture},
+    panic::Location,
     pin::pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
@@ -18,10 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use zk_proto::{
-    client::{Error, WatchEnd, Watcher},
-    session::{Sent, WatchedEvent},
-};
+use zk_proto::client::Error;
 
 use crate::{
     client_thread::{ClientThread, take_client_to_drive},
@@ -56,8 +53,8 @@ pub trait Wait: IntoFuture + Sized {
         }
     }
 
-    /// Waits for at most `limit`, and then drops the future. A request that was not sent yet is
-    /// then withdrawn. One that was sent may be applied or not, as with
+    /// Waits for the result of a future that can fail. After `limit`, drops the future. A request
+    /// that was not sent yet is then withdrawn. One that was sent may be applied or not, as with
     /// [`timeout`](crate::Call::timeout).
     ///
     /// This call can overrun `limit` by 2 ms plus up to two kernel ticks. That can happen when
@@ -65,98 +62,40 @@ pub trait Wait: IntoFuture + Sized {
     /// in a short socket read that cannot be interrupted, and this call must wait until that read
     /// ends.
     ///
-    /// **If the future returns a `Result`, write `??`.** With a single `?`,
-    /// `let _guard = lock.acquire().wait_timeout(limit)?;` compiles without a warning, and continues
-    /// without the lock if the acquire has failed. For a lock, prefer `acquire_within`.
-    ///
     /// # Errors
     ///
-    /// [`Elapsed`] when the time is up. It converts to an [`Error`].
+    /// The future's own error, or [`TimedOut`](crate::ErrorKind::TimedOut) when the time is up.
+    /// That error names the caller's file and line.
     ///
     /// # Panics
     ///
     /// As [`wait`](Self::wait).
-    fn wait_timeout(self, limit: Duration) -> Result<Self::Output, Elapsed> {
-        block_on(self.into_future(), Instant::now().checked_add(limit))
+    #[track_caller]
+    fn wait_timeout<T, E: From<Error>>(self, limit: Duration) -> Result<T, E>
+    where
+        Self: IntoFuture<Output = Result<T, E>>,
+    {
+        let caller = Location::caller();
+        self.wait_or_none(limit).ok_or_else(|| Error::time_limit(limit, caller))?
+    }
+
+    /// As [`wait_timeout`](Self::wait_timeout), but returns `None` when the time is up. Use it for
+    /// a future without a `Result`, such as a guard's `lost`, or to tell the limit from the
+    /// future's own error.
+    ///
+    /// # Panics
+    ///
+    /// As [`wait`](Self::wait).
+    #[must_use = "the time may be up"]
+    fn wait_or_none(self, limit: Duration) -> Option<Self::Output> {
+        block_on(self.into_future(), Instant::now().checked_add(limit)).ok()
     }
 }
 
 impl<F: IntoFuture> Wait for F {}
 
 /// The time limit has passed.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
-#[error("timed out")]
-pub struct Elapsed;
-
-/// Prints the message, because `main` prints an error by its `Debug`.
-impl fmt::Debug for Elapsed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
-
-impl From<Elapsed> for Error {
-    fn from(Elapsed: Elapsed) -> Self {
-        Self::TimedOut { sent: Sent::Perhaps }
-    }
-}
-
-/// Waits for the events of a [`Watcher`] in a thread.
-///
-/// ```no_run
-/// use std::time::Duration;
-/// use zk_blocking::{AddWatchMode, Wait, WaitForEvents};
-///
-/// # fn main() -> Result<(), zk_blocking::Error> {
-/// # let client = zk_blocking::connect("localhost:2181")?;
-/// let mut tree = client.add_watch("/tree", AddWatchMode::PersistentRecursive).wait()?;
-/// // All events until there was none for a second, or the watch has ended.
-/// for event in std::iter::from_fn(|| tree.next_timeout(Duration::from_secs(1)).ok().flatten()) {
-///     println!("{event:?}");
-/// }
-/// // All further events, until the watch has ended.
-/// for event in tree.events() {
-///     println!("{event:?}");
-/// }
-/// # Ok(())
-/// # }
-/// ```
-pub trait WaitForEvents {
-    /// Waits for the next event for at most `limit`. Returns `Ok(None)` when the watch has ended,
-    /// as [`Watcher::next`].
-    ///
-    /// # Errors
-    ///
-    /// [`Elapsed`] when the time is up. No event is lost.
-    fn next_timeout(&mut self, limit: Duration) -> Result<Option<Result<WatchedEvent, WatchEnd>>, Elapsed>;
-
-    /// Returns an iterator that waits for each event, and ends with the watch.
-    fn events(&mut self) -> Events<'_>;
-}
-
-impl WaitForEvents for Watcher {
-    fn next_timeout(&mut self, limit: Duration) -> Result<Option<Result<WatchedEvent, WatchEnd>>, Elapsed> {
-        self.next().wait_timeout(limit)
-    }
-
-    fn events(&mut self) -> Events<'_> {
-        Events { watcher: self }
-    }
-}
-
-/// An iterator over the events of a [`Watcher`], from [`events`](WaitForEvents::events).
-#[derive(Debug)]
-pub struct Events<'a> {
-    watcher: &'a mut Watcher,
-}
-
-impl Iterator for Events<'_> {
-    type Item = Result<WatchedEvent, WatchEnd>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.watcher.next().wait()
-    }
-}
+struct Elapsed;
 
 /// Blocks a thread until it is woken.
 struct Parker {

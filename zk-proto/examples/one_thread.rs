@@ -126,6 +126,7 @@ fn handle(event: Event<Step, ()>, session: &mut Session<Step, ()>, path: &mut St
             session.submit(&changed, Step::Write, options)?;
         }
         Event::Watch { event, .. } => {
+            let event = event?;
             println!("heard     {:?} {}", event.kind, event.path);
             assert_eq!(event.kind, WatchedEventKind::NodeDataChanged);
             assert_eq!(&*event.path, path.as_str());

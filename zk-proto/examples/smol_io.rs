@@ -46,9 +46,9 @@ impl Runtime for OnSmol {
         seed
     }
 
-    fn start(&self, mut driver: Driver) {
+    fn start(&self, driver: Driver) {
         let origin = std::time::Instant::now();
-        driver.set_clock(move || Instant::ORIGIN + origin.elapsed());
+        let driver = driver.with_clock(move || Instant::ORIGIN + origin.elapsed());
         smol::spawn(drive(driver, SmolIo { origin })).detach();
     }
 }
@@ -67,7 +67,7 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let builder = Builder::new(servers)?.connect_timeout(TIMEOUT).give_up_after(TIMEOUT).on_expiry(OnExpiry::End);
     let client = builder.with_runtime(OnSmol).connect().await?;
     let (path, _) = client.create("/smol-io-", b"hello").ephemeral().sequential().await?;
-    let (data, stat, mut watcher) = client.get_data(&path).watch().resend().await?;
+    let (data, stat, watcher) = client.get_data(&path).watch().await?;
     println!("read      {:?} from {path}", String::from_utf8_lossy(&data));
     assert_eq!(data, "hello");
 
@@ -83,7 +83,7 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     assert_eq!(writing.await?.version, 1);
 
     client.delete(&path).version(1).await?;
-    client.close().await;
+    client.close().await?;
     println!("closed    and nothing is left behind");
     Ok(())
 }

@@ -34,7 +34,6 @@ debug_as_display! {
 
 #[cfg(feature = "client")]
 debug_as_display! {
-    crate::client::CallError,
     crate::client::ConnectFailure,
     crate::client::DialError,
     crate::client::Error,
@@ -43,10 +42,6 @@ debug_as_display! {
 
 #[cfg(feature = "recipes")]
 debug_as_display! {
-    crate::recipes::EpochError,
-    crate::recipes::NumberError,
-    crate::recipes::OutcomeError,
-    crate::recipes::SemaphoreError,
     crate::recipes::CodecError,
 }
 
@@ -95,7 +90,7 @@ mod tests {
         #[cfg(feature = "digest-md5")]
         check(Err::<(), _>(crate::sasl::digest_md5::Malformed));
         #[cfg(feature = "client")]
-        check(Err::<(), _>(crate::client::Error::Server(crate::code::ErrorCode::NoNode)));
+        check(Err::<(), _>(crate::client::Error::from(crate::client::ErrorKind::Lost)));
         #[cfg(feature = "tls")]
         check(Err::<(), _>(crate::tls::TlsError::NoRoots));
     }

@@ -112,7 +112,7 @@
 //! assert_eq!(tag, "my first request");
 //! assert_eq!(reply.decode::<GetData>()?.data.as_deref(), Some(&b"hello"[..]));
 //!
-//! // The loop may wait only if `poll_work` is pending. A client's `Driver` runs its recipes in
+//! // The loop may wait only if `poll_work` is pending. A client's driver runs its recipes in
 //! // this call, and needs a waker that ends the wait.
 //! assert!(session.poll_work(&mut Context::from_waker(Waker::noop()), now).is_pending());
 //!
@@ -153,7 +153,6 @@ pub mod path;
 pub mod recipes;
 #[macro_use]
 pub mod record;
-mod renamed;
 pub mod request;
 mod rng;
 pub mod sasl;
@@ -177,7 +176,7 @@ pub use bytes::Bytes;
 pub use bytes::{Buf, BytesMut};
 #[cfg(feature = "client")]
 #[doc(no_inline)]
-pub use client::{CallError, Client, Error, States, WatchEnd, Watcher};
+pub use client::{Client, Error, ErrorKind, OneShotWatcher, States, WatchEnd, Watcher};
 #[doc(no_inline)]
 pub use code::{AddWatchMode, CreateMode, ErrorCode};
 pub use config::{AuthInfo, Config, Limits, SessionTicket};
@@ -191,9 +190,6 @@ pub use machine::{Next, Pump};
 pub use path::Chroot;
 #[doc(no_inline)]
 pub use record::{Acl, Stat};
-#[doc(hidden)]
-#[expect(deprecated, reason = "programs may still use them")]
-pub use renamed::{Credentials, Root};
 #[doc(hidden)]
 pub use rng::split_mix;
 pub use session::Session;

@@ -39,8 +39,6 @@ mod authority;
 #[cfg(all(feature = "conformance", not(test)))]
 pub mod conformance;
 pub mod ensemble;
-#[cfg(all(feature = "conformance", not(test)))]
-mod renamed;
 #[doc(hidden)]
 pub mod size;
 mod temp_dir;

@@ -28,7 +28,7 @@ use calloop::{
 use zk_blocking::Dialer;
 use zk_proto::{
     Instant, Machine, Next, Pump,
-    client::{Builder, Client, Driver, Error as ClientError},
+    client::{Builder, Client, ClockedDriver, Driver, Error as ClientError},
     session::End,
 };
 use zk_testing::TestServer;
@@ -78,12 +78,12 @@ async fn work(client: Client) -> Outcome {
     // Start closing, but do not await it: `run` stops polling this future when the session ends, so
     // it would not receive the outcome.
     drop(client.close());
-    outcome?
+    outcome
 }
 
 async fn create_and_watch(client: &Client) -> Outcome {
     let (path, _) = client.create("/calloop-", b"hello").ephemeral().sequential().await?;
-    let (data, _, mut watcher) = client.get_data(&path).watch().resend().await?;
+    let (data, _, watcher) = client.get_data(&path).watch().await?;
     println!("read      {:?} from {path}", String::from_utf8_lossy(&data));
 
     // Another thread may block on its reply, because this thread keeps the loop running.
@@ -118,7 +118,7 @@ impl Wake for LoopWaker {
 
 /// The client's driver and its sockets.
 pub(crate) struct ZooKeeper {
-    driver: Driver,
+    driver: ClockedDriver,
     pump: Pump<TcpStream>,
     dialer: Dialer,
     /// The calloop registration of each connection, for one wait.
@@ -127,10 +127,10 @@ pub(crate) struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    pub(crate) fn new(mut driver: Driver, waker: Waker) -> Self {
+    pub(crate) fn new(driver: Driver, waker: Waker) -> Self {
         let start = SystemInstant::now();
         // With a clock, lock guards expire on time, even while the loop is blocked.
-        driver.set_clock(move || Instant::ORIGIN + start.elapsed());
+        let driver = driver.with_clock(move || Instant::ORIGIN + start.elapsed());
         Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), tokens: Vec::new(), start }
     }
 

@@ -52,7 +52,7 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let builder = Builder::new(servers)?.connect_timeout(TIMEOUT).give_up_after(TIMEOUT).on_expiry(OnExpiry::End);
     let client = builder.with_runtime(OnCompio).connect().await?;
     let (path, _) = client.create("/compio-", b"hello").ephemeral().sequential().await?;
-    let (data, stat, mut watcher) = client.get_data(&path).watch().resend().await?;
+    let (data, stat, watcher) = client.get_data(&path).watch().await?;
     println!("read      {:?} from {path}", String::from_utf8_lossy(&data));
 
     client.set_data(&path, b"hello, compio").version(stat.version).await?;
@@ -60,7 +60,7 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     println!("heard     {:?} {}", event.kind, event.path);
 
     client.delete(&path).await?;
-    client.close().await;
+    client.close().await?;
     println!("closed    and nothing is left behind");
     Ok(())
 }
@@ -76,10 +76,10 @@ impl Runtime for OnCompio {
         seed
     }
 
-    fn start(&self, mut driver: Driver) {
+    fn start(&self, driver: Driver) {
         let start = SystemInstant::now();
         // With a clock, lock guards expire on time, even while the runtime is blocked.
-        driver.set_clock(move || Instant::ORIGIN + start.elapsed());
+        let driver = driver.with_clock(move || Instant::ORIGIN + start.elapsed());
         compio::runtime::spawn(drive(driver, CompioIo(start))).detach();
     }
 }

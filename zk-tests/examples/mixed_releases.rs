@@ -10,7 +10,7 @@ use std::{env, fs, io, path::Path, thread, time::Duration};
 
 use zk_blocking::{
     Client, Wait,
-    recipes::{Lock, Put, Queue, Settled, Taken, WorkQueue},
+    recipes::{Lock, Queue, Taken, WorkQueue},
 };
 
 const SESSIONS: usize = 4;
@@ -30,7 +30,7 @@ fn main() {
             // A lock needs no items.
             _ => break,
         };
-        assert_eq!(put.unwrap(), Put::Done);
+        put.unwrap();
     }
     println!("ready");
     io::stdin().read_line(&mut String::new()).unwrap();
@@ -44,7 +44,7 @@ fn main() {
             });
         }
     });
-    clients.iter().for_each(|client| client.close().wait());
+    clients.iter().for_each(|client| client.close().wait().unwrap());
 }
 
 /// Fails if another thread or process is in this function with the same file.
@@ -80,6 +80,6 @@ fn drain_work_queue(client: &Client, session: usize, folder: &Path) {
         let item = String::from_utf8_lossy(&delivery.item().data()).into_owned();
         critical_section(&folder.join(&item), Duration::from_millis(1));
         println!("{session} {} {item}", delivery.item().id().0);
-        assert_eq!(delivery.ack().wait().unwrap(), Settled::Done);
+        delivery.ack().wait().unwrap();
     }
 }

@@ -72,7 +72,7 @@ fn run_demo(printer: Sender<String>) -> Result<(), Box<dyn Error>> {
     client.create("/proxy", b"hello").ephemeral().wait()?;
     client.get_data("/proxy").wait()?;
     client.delete("/nothing").wait().unwrap_err();
-    client.close().wait();
+    client.close().wait()?;
     proxy.join().expect("the proxy does not panic")?;
     Ok(())
 }

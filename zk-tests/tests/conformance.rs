@@ -5,7 +5,7 @@
 use std::{future::Future, pin::Pin, process::ExitCode};
 
 use tokio::runtime::{self, Handle};
-use zk_proto::client::{Driver, Runtime, drive};
+use zk_proto::client::{Driver, Io, Runtime, drive};
 use zk_testing::conformance::{Adapter, AdapterWithIo, FaultyIo, IoFault, Suite};
 use zk_tokio::{Tokio, TokioIo};
 
@@ -34,7 +34,8 @@ impl Adapter for OnTokio {
 impl AdapterWithIo for OnTokio {
     /// Starts `driver` on tokio's I/O, wrapped so that it injects `fault`.
     fn start_bent(&self, driver: Driver, fault: IoFault) {
-        tokio::spawn(drive(driver, FaultyIo::new(TokioIo::new(), fault)));
+        let io = TokioIo::new();
+        tokio::spawn(drive(driver.with_clock(move || io.now()), FaultyIo::new(io, fault)));
     }
 }
 

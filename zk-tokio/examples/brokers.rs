@@ -16,19 +16,15 @@ struct Broker {
 }
 
 pub(crate) async fn list(client: &Client, path: &str) -> Result<(), Box<dyn Error>> {
-    // At a wrong path, the map would just be empty. `detailed` puts the path into the error.
-    client.get_data(path).detailed().await?;
+    // At a wrong path, the map would just be empty.
+    client.get_data(path).await?;
     let brokers = SharedMap::new(client, path, FromJson::<Broker>::new())?;
-    let view = client.timeout(TIMEOUT, brokers.ready()).await??;
-    for (id, Broker { endpoints }) in view.iter() {
-        println!("broker {id} is at {endpoints:?}");
-    }
-    // `iter` has left these out.
-    for (id, error) in view.rejected() {
-        println!("cannot decode broker {id}: {error}");
-    }
-    for (path, error) in view.errors() {
-        println!("cannot read {path}: {error}");
+    let view = client.timeout(TIMEOUT, brokers.ready()).await?;
+    for (id, broker) in view.iter() {
+        match broker {
+            Ok(Broker { endpoints }) => println!("broker {id} is at {endpoints:?}"),
+            Err(error) => println!("cannot read broker {id}: {error}"),
+        }
     }
     Ok(())
 }
@@ -51,6 +47,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let client = zk_tokio::builder(&servers)?.request_timeout(TIMEOUT).connect().await?;
     list(&client, "/brokers/ids").await?;
     dump(&client, "/brokers").await?;
-    client.close().await;
-    Ok(())
+    Ok(client.close().await?)
 }

@@ -10,9 +10,14 @@ pub(crate) async fn follow(client: &Client, path: &str) -> Result<(), zk_tokio::
     let cache = ChildrenCache::new(client, path)?;
     let mut view = cache.synced().await?;
     loop {
-        let children: Vec<_> = view.iter().map(|(name, child)| (name, &child.data)).collect();
+        let mut children = Vec::new();
+        for (name, child) in view.iter() {
+            match child {
+                Ok(child) => children.push((name, &child.data)),
+                Err(error) => eprintln!("cannot read {name}: {error}"),
+            }
+        }
         println!("{children:?}");
-        view.errors().for_each(|(path, error)| eprintln!("cannot read {path}: {error}"));
         view = cache.changed(&view).await?;
     }
 }

@@ -10,10 +10,10 @@ use zk_tokio::recipes::{AtomicNumber, Effect};
 /// Without a limit, a call waits through any outage.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
-pub(crate) async fn count(client: &Client) -> Result<i64, Box<dyn Error>> {
+pub(crate) async fn count(client: &Client) -> Result<i64, zk_tokio::Error> {
     // With this effect, the client finds out whether a write was applied if its reply is lost.
     let runs = AtomicNumber::new(client, "/search/runs")?.effect(Effect::ExactlyOnce);
-    let counted = runs.add(1).await?.into_result()?;
+    let counted = runs.add(1).await?;
     Ok(counted.after)
 }
 
@@ -22,8 +22,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::builder(&servers)?.request_timeout(TIMEOUT).connect().await?;
-    let result = count(&client).await;
-    client.close().await;
-    println!("run number {}", result?);
-    Ok(())
+    let result = count(&client).await.map(|number| println!("run number {number}"));
+    Ok(result.and(client.close().await)?)
 }

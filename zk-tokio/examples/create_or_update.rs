@@ -13,9 +13,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) async fn store(client: &Client, path: &str, text: &str) -> Result<(), zk_tokio::Error> {
     // After a lost reply, the client may write the same text again.
     let update = Update::new(client, path)?.effect(Effect::AtLeastOnce);
-    let outcome = update.run(|_old| Change::set(text.to_owned())).await?;
-    // `Ok` alone does not mean that the write was applied.
-    outcome.into_result()?;
+    update.run(|_old| Change::set(text.to_owned())).await?;
     Ok(())
 }
 
@@ -27,6 +25,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::builder(&servers)?.request_timeout(TIMEOUT).connect().await?;
     let result = store(&client, path, text).await;
-    client.close().await;
-    Ok(result?)
+    Ok(result.and(client.close().await)?)
 }

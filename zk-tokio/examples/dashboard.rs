@@ -46,7 +46,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     while peak_members < NAMES.len() || !view.is_empty() {
         peak_members = peak_members.max(view.len());
         screen.draw(&view)?;
-        view.errors().for_each(|(path, error)| eprintln!("cannot read {path}: {error}"));
         view = members.changed(&view).await?;
     }
     screen.draw(&view)?;
@@ -70,7 +69,7 @@ pub(crate) async fn work(name: &str, number: usize, client: Client) -> Result<()
     }
     // Members with odd numbers do not leave: their sessions end with their clients, and the server
     // deletes their nodes.
-    if number % 2 == 0 { client.timeout(TIMEOUT, membership.leave()).await? } else { Ok(()) }
+    if number % 2 == 0 { client.timeout(TIMEOUT, membership.leave()).await } else { Ok(()) }
 }
 
 /// The terminal, or another output.
@@ -84,7 +83,10 @@ impl Screen {
     fn draw(&mut self, view: &GroupView) -> io::Result<()> {
         let mut out = io::stdout().lock();
         if !out.is_terminal() {
-            let member = |member: &Member| format!("  {} {}%", member.id, load(&member.payload));
+            let member = |member: &Member| match load(member) {
+                Ok(load) => format!("  {} {load}%", member.id),
+                Err(error) => format!("  {} ({error})", member.id),
+            };
             return writeln!(out, "{} members{}", view.len(), view.iter().map(member).collect::<String>());
         }
         // Overwrites the last state with ANSI escapes: `A` moves the cursor up, `2K` clears a line,
@@ -94,8 +96,10 @@ impl Screen {
         }
         writeln!(out, "\x1b[2K{} members{}", view.len(), if view.is_stale() { ", as far as is known" } else { "" })?;
         for member in view.iter() {
-            let load = load(&member.payload);
-            writeln!(out, "\x1b[2K  {:8} {:3}% {}", member.id, load, "█".repeat(load / 4))?;
+            match load(member) {
+                Ok(load) => writeln!(out, "\x1b[2K  {:8} {load:3}% {}", member.id, "█".repeat(load / 4))?,
+                Err(error) => writeln!(out, "\x1b[2K  {:8} {error}", member.id)?,
+            }
         }
         write!(out, "\x1b[J")?;
         self.lines = view.len() + 1;
@@ -103,6 +107,6 @@ impl Screen {
     }
 }
 
-fn load(payload: &[u8]) -> usize {
-    std::str::from_utf8(payload).ok().and_then(|text| text.parse().ok()).unwrap_or(0)
+fn load(member: &Member) -> Result<usize, Box<dyn Error>> {
+    Ok(std::str::from_utf8(member.payload()?)?.parse()?)
 }

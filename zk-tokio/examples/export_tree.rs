@@ -21,12 +21,9 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Writes the path and the data of each node, parents first. Bytes that are not printable are
 /// escaped as in Rust, so each node has exactly one line.
 pub(crate) async fn export(client: &Client, root: &str, mut out: impl Write) -> Result<(), Box<dyn Error>> {
-    let tree = client.timeout(TIMEOUT, TreeCache::new(client, root)?.synced()).await??;
-    if let Some((path, error)) = tree.errors().first_key_value() {
-        return Err(format!("cannot read {path}: {error}").into());
-    }
+    let tree = client.timeout(TIMEOUT, TreeCache::new(client, root)?.synced()).await?;
     for (path, node) in tree.iter() {
-        writeln!(out, "{path}\t{}", node.data.escape_ascii())?;
+        writeln!(out, "{path}\t{}", node?.data.escape_ascii())?;
     }
     Ok(())
 }

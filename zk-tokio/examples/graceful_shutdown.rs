@@ -42,9 +42,8 @@ pub(crate) async fn serve(
             Err(error) = registration.joined() => return Err(error),
             _ = stop => {}
         }
-        // Without a limit, this waits for as long as no server answers. `and_then` merges the two
-        // possible errors: the timeout, and a failure of `leave`.
-        if let Err(error) = client.timeout(LEAVE, registration.leave()).await.and_then(|left| left) {
+        // Without a limit, this waits for as long as no server answers.
+        if let Err(error) = client.timeout(LEAVE, registration.leave()).await {
             eprintln!("the registration stays until the session ends: {error}");
         }
         Ok(())
@@ -74,9 +73,8 @@ pub(crate) async fn serve(
     }
     // The server deletes locks and other ephemeral nodes now, not when the session would expire.
     // `close` waits up to 2 s for the client's background tasks, and as long again for the server,
-    // or longer while writes remain.
-    client.close().await;
-    outcome
+    // or longer while writes remain. During an outage, it then fails.
+    outcome.and(client.close().await)
 }
 
 async fn handle((number, answer): Request) {

@@ -1,7 +1,7 @@
 //! A store of JSON documents. A write fails if the document has changed since it was read.
 //!
-//! If `put` fails with `Error::Lost`, its reply was lost, and the write may have been applied. Call
-//! `get` to find out: it sends a `sync` first, because a plain read could miss the write.
+//! If `put` fails with `ErrorKind::Lost`, its reply was lost, and the write may have been applied.
+//! Call `get` to find out: it sends a `sync` first, because a plain read could miss the write.
 //! `recipes::update` does all of this for you.
 //!
 //! ```text

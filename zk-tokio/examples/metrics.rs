@@ -59,6 +59,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     assert!(text.contains("zk_requests_total{operation=\"getData\",outcome=\"ok\"} 100\n"));
     assert!(text.contains("zk_requests_total{operation=\"getData\",outcome=\"error\"} 1\n"));
     assert!(text.contains("zk_request_seconds_bucket{operation=\"getData\",le=\"+Inf\"} 101\n"));
-    client.close().await;
+    client.close().await?;
     Ok(())
 }

@@ -8,16 +8,20 @@ use zk_tokio::{Client, recipes::Group};
 
 pub(crate) async fn run(client: &Client, id: &str, address: &str) -> Result<(), zk_tokio::Error> {
     let group = Group::new(client, "/search/peers")?;
-    // Keep this in a variable: dropping it leaves the group.
-    let membership = group.join(id, address)?;
-    membership.joined().await?;
+    // Dropping this leaves the group.
+    let _membership = group.join(id, address)?.await?;
 
     let members = group.members()?;
     let mut view = members.synced().await?;
     loop {
-        let peers: Vec<_> = view.iter().map(|peer| (&peer.id, &peer.payload)).collect();
+        let mut peers = Vec::new();
+        for peer in view.iter() {
+            match peer.payload() {
+                Ok(address) => peers.push((&peer.id, address)),
+                Err(error) => eprintln!("cannot read {}: {error}", peer.id),
+            }
+        }
         println!("{peers:?}");
-        view.errors().for_each(|(path, error)| eprintln!("cannot read {path}: {error}"));
         view = members.changed(&view).await?;
     }
 }
@@ -39,6 +43,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
     // Without this, the process stays listed until its session expires.
-    client.close().await;
-    Ok(result?)
+    Ok(result.and(client.close().await)?)
 }

@@ -11,7 +11,7 @@ use std::{env, process::ExitCode, time::Duration};
 
 use zk_testing::TestServer;
 use zk_tokio::{
-    AddWatchMode, Client, CreateMode, Error, ErrorCode, State,
+    AddWatchMode, Client, CreateMode, Error, ErrorCode, ErrorKind, State,
     recipes::{Lock, delete_recursive, ensure_path},
     request::Create2,
 };
@@ -62,15 +62,15 @@ pub(crate) async fn visit(client: &Client) -> Result<(), Error> {
     let outcome = tour(&client.chroot(&base)?).await;
 
     delete_recursive(client, &base).await?;
-    client.close().await;
+    outcome.and(client.close().await)?;
     println!("closed        and nothing is left behind");
-    outcome
+    Ok(())
 }
 
 async fn tour(client: &Client) -> Result<(), Error> {
     // A recursive watch reports all changes below the root, until it is dropped.
     let tree = match client.add_watch("/", AddWatchMode::PersistentRecursive).await {
-        Err(Error::Server(ErrorCode::Unimplemented)) => {
+        Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::Unimplemented) => {
             println!("left out      the recursive watch, which needs ZooKeeper 3.6 or later");
             None
         }
@@ -88,7 +88,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
     }
 
     // Reading, with a watch that fires once.
-    let (data, stat, mut watcher) = client.get_data("/greeting").watch().await?;
+    let (data, stat, watcher) = client.get_data("/greeting").watch().await?;
     println!("read          {:?}, {} bytes", String::from_utf8_lossy(&data), stat.data_length);
 
     // The server deletes an ephemeral node when its session ends.
@@ -105,7 +105,7 @@ async fn tour(client: &Client) -> Result<(), Error> {
             .create("/jobs/one", b"")
     };
     let done = match transaction(CreateMode::Container).await {
-        Err(Error::Server(ErrorCode::Unimplemented)) => {
+        Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::Unimplemented) => {
             println!("left out      the container, which this server lacks: /jobs is a persistent node");
             transaction(CreateMode::Persistent).await?
         }
@@ -127,10 +127,11 @@ async fn tour(client: &Client) -> Result<(), Error> {
     // An event arrives before the reply to any later request, so all events have arrived by now.
     // The last change above was the creation of `/jobs/five`.
     if let Some(mut tree) = tree {
-        while let Some(event) = tree.next().await.transpose()? {
+        loop {
+            // This fails with `Resync` if events were missed while the client was disconnected.
+            let event = tree.recv().await?;
             println!("watched       {:?} {}", event.kind, event.path);
-            // `Resync` replaces the events that were missed while the client was disconnected.
-            if event.path == "/jobs/five" || event.kind == zk_tokio::WatchedEventKind::Resync {
+            if event.path == "/jobs/five" {
                 break;
             }
         }
@@ -139,10 +140,10 @@ async fn tour(client: &Client) -> Result<(), Error> {
     // Only one client holds the lock at a time, across all processes. A transaction made through
     // the guard fails if the lock has been lost.
     let lock = Lock::new(client, "/locks/report")?;
-    let guard = client.timeout(TIMEOUT, lock.acquire()).await??;
+    let guard = client.timeout(TIMEOUT, lock.acquire()).await?;
     guard.transaction().set_data("/greeting", b"written by the holder", None).await?;
     println!("locked        {} with fencing token {}", lock.path(), guard.fencing_token());
-    let another = client.timeout(TIMEOUT, lock.acquire_now().or_none()).await??;
+    let another = client.timeout(TIMEOUT, lock.acquire_now().or_none()).await?;
     println!("locked        another one gets {:?}", another.map(|guard| guard.fencing_token()));
     guard.release().await?;
     Ok(())

@@ -17,22 +17,19 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Registers an instance of the service `search`. It stays registered until the result is dropped
 /// or the process ends, even when the connection is lost or the session expires.
-pub(crate) async fn register(client: &Client, id: &str, port: u16) -> Result<ServiceRegistration, Box<dyn Error>> {
+pub(crate) async fn register(client: &Client, id: &str, port: u16) -> Result<ServiceRegistration, zk_tokio::Error> {
     let instance = ServiceInstance::new("search", id).address("127.0.0.1").port(port);
     let registration = Discovery::new(client, "/services")?.register(&instance)?;
-    client.timeout(TIMEOUT, registration.registered()).await??;
-    Ok(registration)
+    // Awaiting the handle waits for its node, and returns the handle.
+    client.timeout(TIMEOUT, registration).await
 }
 
 /// Returns a provider, which picks the instances in turn.
-pub(crate) async fn find(client: &Client) -> Result<ServiceProvider, Box<dyn Error>> {
+pub(crate) async fn find(client: &Client) -> Result<ServiceProvider, zk_tokio::Error> {
     let directory = Discovery::new(client, "/services")?.directory("search")?;
     // The limit keeps errors with a common cause from sending all requests to a few instances.
     let provider = directory.provider(Strategy::RoundRobin).max_hidden_percent(50);
-    let view = client.timeout(TIMEOUT, provider.synced()).await??;
-    for (path, error) in view.unreadable() {
-        eprintln!("skipping {path}: {error}");
-    }
+    client.timeout(TIMEOUT, provider.synced()).await?;
     Ok(provider)
 }
 
@@ -45,17 +42,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let _registration = register(&south, "south", 9_002).await?;
 
     let provider = find(&caller).await?;
-    println!("two are registered; requests go to {:?}", picked(&provider));
-    assert_eq!(picked(&provider).len(), 2);
+    println!("two are registered; requests go to {:?}", picked(&provider)?);
+    assert_eq!(picked(&provider)?.len(), 2);
 
     // By default, the provider avoids an instance for a while after two errors within 30 s. Eight
     // are more than enough.
-    let failing = provider.pick().ok_or("no instance is registered")?;
+    let failing = provider.pick()?;
     for _ in 0..8 {
         provider.note_error(&failing);
     }
-    println!("{} fails; requests go to {:?}", failing.id, picked(&provider));
-    assert!(!picked(&provider).contains(&failing.id));
+    println!("{} fails; requests go to {:?}", failing.id, picked(&provider)?);
+    assert!(!picked(&provider)?.contains(&failing.id));
 
     // North unregisters. Once the provider has seen that, all requests go to south. That holds
     // whichever instance failed above: if only failing ones are left, the provider picks them.
@@ -64,12 +61,12 @@ async fn main() -> Result<(), Box<dyn Error>> {
     while view.len() > 1 {
         view = provider.directory().changed(&view).await?;
     }
-    println!("north has left; requests go to {:?}", picked(&provider));
-    assert_eq!(picked(&provider), BTreeSet::from(["south".to_owned()]));
+    println!("north has left; requests go to {:?}", picked(&provider)?);
+    assert_eq!(picked(&provider)?, BTreeSet::from(["south".to_owned()]));
     Ok(())
 }
 
 /// Returns the instances that get the next ten requests.
-pub(crate) fn picked(provider: &ServiceProvider) -> BTreeSet<String> {
-    (0..10).filter_map(|_| provider.pick()).map(|instance| instance.id.clone()).collect()
+pub(crate) fn picked(provider: &ServiceProvider) -> Result<BTreeSet<String>, zk_tokio::Error> {
+    (0..10).map(|_| Ok(provider.pick()?.id.clone())).collect()
 }

@@ -45,8 +45,7 @@ async fn main() -> Result<(), BoxError> {
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;
     let result = run_once(&client, "/search/migrations/7", migrate()).await;
-    client.close().await;
-    result?;
+    result.and(client.close().await.map_err(Into::into))?;
     println!("migration 7 is done");
     Ok(())
 }

@@ -26,8 +26,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
         _ = stop.recv() => Ok(()),
     };
     // The next leader takes over now, not when the session would expire.
-    client.close().await;
-    outcome
+    outcome.and(client.close().await.map_err(Into::into))
 }
 
 pub(crate) async fn campaign(client: &Client) -> Result<(), zk_tokio::Error> {

@@ -18,7 +18,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         let client = zk_tokio::connect(&server.connect_string()).await?;
         client.get_data("/").await?;
         page.add(&[("client", name)], client.metrics())?;
-        client.close().await;
+        client.close().await?;
     }
     print!("{page}");
     Ok(())

@@ -12,8 +12,8 @@ use std::{error::Error, sync::Arc, time::Duration};
 use tokio::time;
 use zk_testing::TestServer;
 use zk_tokio::{
-    Client, ErrorCode, SessionId,
-    recipes::{CacheView, NodeCache, TreeCache},
+    Client, ErrorCode, ErrorKind, SessionId,
+    recipes::{CacheView, CachedNode, NodeCache, TreeCache},
     request::Op,
 };
 
@@ -37,8 +37,8 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
         let changes: Vec<_> =
             differences(&wanted, &present).take(BATCH).map(|change| target.multi().op(change).send()).collect();
         if changes.is_empty() {
-            for (path, error) in wanted.errors().iter().chain(present.errors()) {
-                eprintln!("cannot read {path}, so the trees may differ: {error}");
+            for error in wanted.iter().chain(present.iter()).filter_map(|(_, node)| node.err()) {
+                eprintln!("the trees may differ: {error}");
             }
             tokio::select! {
                 changed = original.changed(&wanted) => wanted = changed?,
@@ -60,7 +60,7 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
             time::sleep(RETRY).await;
         }
         present = written;
-        wanted = original.snapshot();
+        wanted = original.snapshot()?;
     }
 }
 
@@ -68,25 +68,29 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
 fn is_recoverable(error: &zk_tokio::Error) -> bool {
     let was_cache_outdated =
         matches!(error.code(), Some(ErrorCode::NodeExists | ErrorCode::NoNode | ErrorCode::NotEmpty));
-    let was_interrupted = matches!(error, zk_tokio::Error::Lost | zk_tokio::Error::Ended { .. });
+    let was_interrupted = matches!(error.kind(), ErrorKind::Lost | ErrorKind::Ended { .. });
     was_cache_outdated || was_interrupted || error.code() == Some(ErrorCode::ThrottledOp)
 }
 
 /// Returns the operations that make `present` equal to `wanted`: parents are created before their
 /// children, and deleted after them. Ephemeral nodes belong to sessions of the source, and are left
-/// out.
+/// out. So are nodes that either client cannot read.
 fn differences<'a>(wanted: &'a CacheView, present: &'a CacheView) -> impl Iterator<Item = Op<'static>> + 'a {
-    let persistent = wanted.iter().filter(|(_, node)| node.stat.ephemeral_owner == SessionId(0));
-    let writes = persistent.filter_map(|(path, node)| match present.get(path) {
+    let persistent = readable(wanted).filter(|(_, node)| node.stat.ephemeral_owner == SessionId(0));
+    let writes = persistent.filter_map(|(path, node)| match present.get(path).ok()? {
         None => Some(Op::create(path, &*node.data)),
         Some(copy) if copy.data != node.data => Some(Op::set_data(path, &*node.data, None)),
         Some(_) => None,
     });
     let mut surplus: Vec<&str> =
-        present.iter().map(|(path, _)| path).filter(|path| wanted.get(path).is_none()).collect();
+        readable(present).map(|(path, _)| path).filter(|path| matches!(wanted.get(path), Ok(None))).collect();
     // A view lists parents before their children, and deletions need the opposite order.
     surplus.reverse();
     writes.chain(surplus.into_iter().map(|path| Op::delete(path, None)))
+}
+
+fn readable(view: &CacheView) -> impl Iterator<Item = (&str, &Arc<CachedNode>)> {
+    view.iter().filter_map(|(path, node)| Some((path, node.ok()?)))
 }
 
 #[tokio::main(flavor = "current_thread")]

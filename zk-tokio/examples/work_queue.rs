@@ -11,7 +11,7 @@ use tokio::{sync::Mutex, task::JoinSet};
 use zk_testing::TestServer;
 use zk_tokio::{
     Client,
-    recipes::{Delivery, Settled, WorkQueue},
+    recipes::{Delivery, WorkQueue},
 };
 
 pub(crate) const ITEMS: usize = 8;
@@ -28,7 +28,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // risks a duplicate rather than a lost item.
     let queue = WorkQueue::new(&client, "/queues/orders")?.exact().put_again();
     for number in 0..ITEMS {
-        queue.put(format!("order {number}").as_bytes()).await?.into_result()?;
+        queue.put(format!("order {number}").as_bytes()).await?;
     }
     println!("      {ITEMS} orders are waiting");
 
@@ -49,10 +49,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // The crashed worker wakes up, and tries to acknowledge its order. The ack fails, because its
     // claim is lost.
-    match begun.ack().await? {
-        Settled::Done => return Err("two have done the same order".into()),
-        settled => println!("anna  wakes up, and may not say that it is done: {settled:?}"),
-    }
+    let refused = begun.ack().await.expect_err("its claim is lost");
+    println!("anna  wakes up, and may not say that it is done: {refused}");
     let done = done.lock().await;
     println!("      {} of {ITEMS} orders are done: {done:?}", done.len());
     Ok(())
@@ -62,40 +60,46 @@ async fn main() -> Result<(), Box<dyn Error>> {
 pub(crate) async fn work(name: &'static str, client: Client, done: Done) -> Result<(), zk_tokio::Error> {
     // With more than about ten workers, also set `among` to twice their number.
     let queue = WorkQueue::new(&client, "/queues/orders")?.divert_after(8);
-    while done.lock().await.len() < ITEMS {
+    loop {
+        // A service that never stops calls `take`, which waits for the next item.
         let Some(delivery) = queue.try_take().await? else {
+            if done.lock().await.len() == ITEMS {
+                return Ok(());
+            }
             // The remaining orders are claimed by other workers, or wait for their next attempt.
             tokio::time::sleep(Duration::from_millis(100)).await;
             continue;
         };
         let order = text(&delivery);
         let attempt = delivery.count().unwrap_or(1);
-        match delivery.run(ship(&order, attempt)).await {
-            Ok(Ok(())) => match delivery.ack().await? {
-                // After `Unknown`, the ack may or may not have been applied. The work is done.
-                Settled::Done | Settled::Unknown => {
-                    println!("{name}  has done {order}");
-                    _ = done.lock().await.insert(order, name);
-                }
-                settled => println!("{name}  has worked on {order} for nothing: {settled:?}"),
-            },
+        let finished = match delivery.run(ship(&order, attempt)).await {
+            Ok(Ok(())) => {
+                println!("{name}  has done {order}");
+                done.lock().await.insert(order, name);
+                delivery.ack().await
+            }
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidInput => {
-                match delivery.divert().await?.into_result() {
-                    Ok(()) => println!("{name}  has moved the invalid {order} to the dead letters"),
-                    Err(error) => println!("{name}  could not move the invalid {order}: {error}"),
-                }
+                println!("{name}  moves the invalid {order} to the dead letters");
+                delivery.divert().await
             }
             Ok(Err(error)) => {
                 println!("{name}  has failed at {order}: {error}");
                 // The order waits 2 s, then 4 s, and so on: four minutes until its eighth attempt.
-                delivery.nack_after(Duration::from_secs(2_u64.pow(attempt.min(8)))).await?;
+                let delayed = delivery.nack_after(Duration::from_secs(2_u64.pow(attempt.min(8)))).await;
                 // This worker's host may be broken, so pause the worker too.
                 tokio::time::sleep(Duration::from_secs(1)).await;
+                delayed
             }
-            Err(loss) => println!("{name}  was interrupted at {order}: {loss}"),
+            Err(loss) => {
+                println!("{name}  was interrupted at {order}: {loss}");
+                continue;
+            }
+        };
+        // No error loses the order. If it is still in the queue, a worker gets it again.
+        if let Err(error) = finished {
+            eprintln!("{name}  {error}");
         }
     }
-    Ok(())
 }
 
 /// Stands for a call to another service, which fails once.

@@ -11,7 +11,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use zk_proto::client::{
-    Driver,
+    ClockedDriver,
     standby::{self, PerProcess, Place, Side, Warnings},
 };
 
@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Starts the future that `drive` returns on the current runtime, with a standby.
-pub(crate) fn start<F>(driver: Driver, io: TokioIo, drive: impl FnOnce(Driver, TaskIo) -> F + 'static)
+pub(crate) fn start<F>(driver: ClockedDriver, io: TokioIo, drive: impl FnOnce(ClockedDriver, TaskIo) -> F + 'static)
 where
     F: Future<Output = End> + Send + 'static,
 {

@@ -9,7 +9,7 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use zk_proto::{
     Instant, Machine, Zxid,
-    client::{Builder, Client, Driver},
+    client::Builder,
     code::OpCode,
     recipes::TreeCache,
     record::{GetDataResponse, Stat},
@@ -28,7 +28,8 @@ const MULTI_END: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
 
 /// Fills a cache with a root node and its children. Each child is one iteration of the benchmark.
 pub(crate) fn cache_nodes(iterations: usize) {
-    let (client, mut driver): (Client, Driver) = Builder::new("server").expect("the host name is valid").build(SEED);
+    let (client, driver) = Builder::new("server").expect("the host name is valid").build(SEED);
+    let mut driver = driver.with_clock(|| Instant::ORIGIN);
     let link = handshake(&mut driver);
     let server = Server::new(iterations);
     let cache = TreeCache::new(&client, ROOT).expect("the path is valid");

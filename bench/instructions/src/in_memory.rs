@@ -15,7 +15,7 @@ use std::{
 use bytes::{Buf, BytesMut};
 use zk_proto::{
     Config, ConnectString, Instant, LinkId, Machine, Session, Wants,
-    client::{Builder, Client, Driver, ResponseFuture},
+    client::{Builder, Client, ResponseFuture},
     request::{GetData, Request, SetData, Version},
     session::{Event, SubmitOptions},
 };
@@ -128,7 +128,8 @@ fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Clie
         fn wake(self: Arc<Self>) {}
     }
 
-    let (client, mut driver): (Client, Driver) = Builder::from_config(config()).build(SEED);
+    let (client, driver) = Builder::from_config(config()).build(SEED);
+    let mut driver = driver.with_clock(|| Instant::ORIGIN);
     let link = handshake(&mut driver);
     let mut server = Server::new(reply);
     let mut input = BytesMut::new();

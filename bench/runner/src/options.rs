@@ -40,12 +40,12 @@ impl Options {
         let mut args = env::args().skip(1);
         while let Some(name) = args.next() {
             let mut value = || args.next().ok_or(format!("{name} wants a value"));
-            let list = |text: String| text.split(',').map(resolve_alias).collect();
+            let list = |text: String| text.split(',').map(str::to_owned).collect();
             match name.as_str() {
                 "--rounds" => options.rounds = value()?.parse::<NonZeroUsize>()?.get(),
                 "--workloads" => options.workloads = list(value()?),
                 "--clients" => options.clients = list(value()?),
-                "--against" => options.against = Some(resolve_alias(&value()?)),
+                "--against" => options.against = Some(value()?),
                 "--out" => options.out = value()?.into(),
                 "--scale" => options.scale = value()?.parse()?,
                 "--fleet-size" => options.fleet_size = value()?.parse::<NonZeroUsize>()?.get(),
@@ -69,25 +69,4 @@ impl Options {
 
 fn default_out() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../results")
-}
-
-/// Returns the name of a workload or client. Also accepts their former names, such as `w1`.
-fn resolve_alias(name: &str) -> String {
-    let name = match name {
-        "w1" => "latency",
-        "w2" => "reads",
-        "w3" => "writes",
-        "w4" => "tasks",
-        "w5" => "large-reads",
-        "w5-writes" => "large-writes",
-        "w6" => "watches",
-        "w7" => "idle",
-        "w8" => "rewatch",
-        "w9-reads" => "tls-reads",
-        "w9-big" => "tls-large-reads",
-        "w9-big-writes" => "tls-large-writes",
-        "floor" => "baseline",
-        name => name,
-    };
-    name.to_owned()
 }

@@ -62,7 +62,7 @@ impl Server {
         read_whole_tree(&client)?;
         let max_node_bytes = 4096;
         read_whole_tree(&client.with_small_nodes(max_node_bytes))?;
-        client.close().wait();
+        client.close().wait()?;
         let proxy = delay.map(|delay| proxy::start(server.address(), delay, Default::default())).transpose()?;
         Ok(Self::Real(Box::new(server), proxy))
     }

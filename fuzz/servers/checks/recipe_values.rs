@@ -7,8 +7,8 @@ use bytes::Bytes;
 use zk_proto::{
     client::Client,
     recipes::{
-        AtomicNumber, ConfigReleases, Group, GroupLayout, IdQueue, NumberLayout, Outcome, PriorityLayout,
-        PriorityQueue, Put, Queue, QueueLayout, RawSettings, Settings, SharedMap, SharedValue, Utf8,
+        AtomicNumber, ConfigReleases, Group, GroupLayout, IdQueue, NumberLayout, PriorityLayout, PriorityQueue, Queue,
+        QueueLayout, RawSettings, Settings, SharedMap, SharedValue, Utf8,
         discovery::{Discovery, ServiceInstance},
     },
 };
@@ -58,11 +58,8 @@ async fn write_and_read(client: &Client, choice: u8, fields: &Fields) -> Result<
 async fn check_shared_value(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
     let Fields { text, .. } = fields;
     let value = SharedValue::new(client, "/r", Utf8)?;
-    let Outcome::Applied(_) = value.set(text).await? else { return Ok(()) };
-    let mut seen = value.ready().await?;
-    while seen.value().is_none() {
-        seen = value.changed(&seen).await?;
-    }
+    value.set(text).await?;
+    let seen = value.ready().await?;
     assert!(seen.value() == Some(text), "recipe {choice}: read back {seen:?} for {fields:?}");
     Ok(())
 }
@@ -71,7 +68,7 @@ async fn check_queue(client: &Client, choice: u8, fields: &Fields) -> Result<(),
     let Fields { data, layout, .. } = fields;
     let layouts = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
     let queue = Queue::new(client, "/r")?.layout(layouts[usize::from(layout % 4)]);
-    let Put::Done = queue.put(data).await? else { return Ok(()) };
+    queue.put(data).await?;
     let taken = queue.try_take().await?.map(|taken| taken.into_item());
     // Curator's format can pack several items into a node, as its *parts*. Whatever bytes `data`
     // has, it must come back as a single part.
@@ -93,7 +90,7 @@ async fn check_priority_queue(client: &Client, choice: u8, fields: &Fields) -> R
     // The two halves of `number` are the priorities of two items.
     let [first, second] = [*number as i32, (*number >> 32) as i32];
     for priority in [first, second] {
-        let Put::Done = queue.put(priority, data).await? else { return Ok(()) };
+        queue.put(priority, data).await?;
     }
     // The smaller number is taken first. A layout clamps priorities to the range that it can store.
     let expected = first.min(second).clamp(*range.start(), *range.end());
@@ -106,7 +103,7 @@ async fn check_priority_queue(client: &Client, choice: u8, fields: &Fields) -> R
 async fn check_id_queue(client: &Client, choice: u8, fields: &Fields) -> Result<(), Error> {
     let Fields { text, data, .. } = fields;
     let queue = IdQueue::new(client, "/r")?;
-    let Put::Done = queue.put(text, data).await? else { return Ok(()) };
+    queue.put(text, data).await?;
     let removed = queue.remove(text).await?;
     assert!(removed == 1, "recipe {choice}: removed {removed} items instead of 1, for {fields:?}");
     Ok(())
@@ -116,7 +113,7 @@ async fn check_atomic_number(client: &Client, choice: u8, fields: &Fields) -> Re
     let Fields { number, layout, .. } = fields;
     let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
     let counter = AtomicNumber::new(client, "/r")?.layout(layouts[usize::from(layout % 3)]);
-    let Outcome::Applied(()) = counter.set(*number).await? else { return Ok(()) };
+    counter.set(*number).await?;
     let read = counter.get().await?;
     assert!(read == *number, "recipe {choice}: read back {read:?} for {fields:?}");
     Ok(())
@@ -129,7 +126,7 @@ async fn check_group(client: &Client, choice: u8, fields: &Fields) -> Result<(),
     membership.joined().await?;
     let view = group.members()?.synced().await?;
     assert!(
-        view.by_id(text).any(|member| member.payload == *data),
+        view.by_id(text).any(|member| member.payload().is_ok_and(|payload| payload == data)),
         "recipe {choice}: read back {view:?} for {fields:?}"
     );
     Ok(())
@@ -144,7 +141,10 @@ async fn check_discovery(client: &Client, choice: u8, fields: &Fields) -> Result
     let registration = discovery.register(&instance)?;
     registration.registered().await?;
     let view = discovery.directory("svc")?.synced().await?;
-    assert!(view.iter().any(|found| found.instance == instance), "recipe {choice}: read back {view:?} for {fields:?}");
+    assert!(
+        view.iter().flatten().any(|found| found.instance == instance),
+        "recipe {choice}: read back {view:?} for {fields:?}"
+    );
     Ok(())
 }
 
@@ -152,16 +152,13 @@ async fn check_releases_and_map(client: &Client, choice: u8, fields: &Fields) ->
     let Fields { text, other_text, data, .. } = fields;
     let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other_text.clone(), Bytes::new())]);
     let releases = ConfigReleases::new(client, "/r", RawSettings)?;
-    let Outcome::Applied(_) = releases.publish(&settings).await? else { return Ok(()) };
+    releases.publish(&settings).await?;
     let seen = releases.follow()?.ready().await?;
     assert!(seen.value() == Some(&settings), "recipe {choice}: read back {seen:?} for {fields:?}");
 
     let map = SharedMap::new(client, "/map", Utf8)?;
-    let Outcome::Applied(_) = map.set(text, other_text).await? else { return Ok(()) };
-    let mut seen = map.ready().await?;
-    while seen.get(text).is_none() {
-        seen = map.changed(&seen).await?;
-    }
-    assert!(seen.get(text) == Some(other_text), "recipe {choice}: read back {seen:?} for {fields:?}");
+    map.set(text, other_text).await?;
+    let seen = map.ready().await?;
+    assert!(seen.get(text) == Ok(Some(other_text)), "recipe {choice}: read back {seen:?} for {fields:?}");
     Ok(())
 }

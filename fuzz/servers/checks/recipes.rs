@@ -8,6 +8,10 @@ use std::{
     future::Future,
     num::NonZeroU32,
     pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
     task::{Context, Poll, Waker},
     time::{Duration, SystemTime},
 };
@@ -16,7 +20,7 @@ use arbitrary::{Arbitrary, Result, Unstructured};
 use bytes::{BufMut, BytesMut};
 use zk_proto::{
     Instant, LinkId, Machine, Wants,
-    client::{Builder, Client, Driver},
+    client::{Builder, Client, ClockedDriver},
     code::{CreateMode, OpCode},
     path,
     recipes::*,
@@ -142,12 +146,12 @@ async fn call_recipe(client: &Client, choice: u8) -> CallResult {
         13 => call_config_releases(client).await?,
         14 => call_atomic_number(client, choice).await?,
         15 => call_discovery(client).await?,
-        16 => drop(TimeLease::new(client, "/r", "me", fixed_clock)?.try_obtain(SHORT_TIMEOUT).await?),
+        16 => drop(TimeLease::new(client, "/r", "me", fixed_clock)?.obtain_now(SHORT_TIMEOUT).await?),
         17 => drop(ChildrenCache::new(client, "/r")?.synced().await?),
         18 => drop(TreeCache::new(client, "/")?.synced().await?),
         19 => call_tree_walk(client).await?,
         20 => drop(Barrier::new(client, "/r")?.remove().await?),
-        21 => drop(NodeCache::new(client, "/r")?.when(|view| view.is_initialized().then_some(())).await?),
+        21 => drop(NodeCache::new(client, "/r")?.when(|_| Some(())).await?),
         22 => call_kept_node(client, choice).await?,
         23 => drop(MultiLock::new(client, ["/r", "/r/locks"])?.acquire_now().or_none().await?),
         24 => drop(Partitioner::new(client, "/r", ["a", "b"])?.join("me")?.next().await?),
@@ -246,7 +250,7 @@ async fn call_atomic_number(client: &Client, choice: u8) -> CallResult {
     let layouts = [NumberLayout::CuratorLong, NumberLayout::CuratorInt, NumberLayout::Decimal];
     let number = AtomicNumber::new(client, "/r")?.layout(variant(choice, layouts));
     number.get().await?;
-    _ = number.add(i64::MAX).await?;
+    number.add(i64::MAX).await?;
     IdAllocator::new(number, NonZeroU32::MIN).take().await?;
     Ok(())
 }
@@ -299,17 +303,23 @@ fn fixed_clock() -> SystemTime {
 /// A client that is connected to an in-memory server, in virtual time.
 pub(super) struct ClientAndServer {
     pub(super) client: Client,
-    driver: Driver,
+    driver: ClockedDriver,
     server: Server,
     link: Option<(LinkId, ConnectionId)>,
     now: Instant,
+    /// A copy of `now` in nanoseconds, which the driver reads.
+    clock: Arc<AtomicU64>,
 }
 
 impl ClientAndServer {
     pub(super) fn new() -> Self {
         let (client, driver) = Builder::new("a").expect("a connect string").build([7; 32]);
         let server = Server::new(Options::default(), 7);
-        Self { client, driver, server, link: None, now: Instant::from_nanos(1) }
+        let now = Instant::from_nanos(1);
+        let clock = Arc::new(AtomicU64::new(now.as_nanos()));
+        let nanos = clock.clone();
+        let driver = driver.with_clock(move || Instant::from_nanos(nanos.load(Ordering::Relaxed)));
+        Self { client, driver, server, link: None, now, clock }
     }
 
     /// Creates nodes in another session, which is never closed, because that would delete its
@@ -418,6 +428,7 @@ impl ClientAndServer {
         // Always advance a little, so that a hanging call reaches `TIME_LIMIT` even without timers.
         let earliest = self.now + Duration::from_millis(1);
         self.now = due.unwrap_or(earliest).max(earliest);
+        self.clock.store(self.now.as_nanos(), Ordering::Relaxed);
         self.server.handle_timeout(self.now);
         self.driver.handle_timeout(self.now);
     }

@@ -11,7 +11,7 @@ use async_std::{
     net::TcpStream,
     task,
 };
-use zk_async_std::{Connector, Error};
+use zk_async_std::{Connector, ErrorKind};
 use zk_testing::TestServer;
 
 /// A connection that keeps what is written until it is flushed.
@@ -48,10 +48,10 @@ impl Write for Buffered {
     }
 }
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 #[test]
-fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> Outcome {
+fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> TestResult {
     let server = TestServer::start()?;
     let address = server.connect_string();
     let connector = Connector::new(move |host, port| {
@@ -74,19 +74,19 @@ fn a_connector_gets_unresolved_names_and_its_stream_is_flushed() -> Outcome {
 }
 
 #[test]
-fn connect_error_includes_the_connector_error() -> Outcome {
+fn connect_error_includes_the_connector_error() -> TestResult {
     let connector = Connector::new(|_, _| async { Err::<TcpStream, _>(io::Error::other("the proxy says no")) });
     let builder = zk_async_std::builder("zk1.not-known-here")?.fail_fast();
 
     let refused = task::block_on(builder.with_runtime(connector).connect()).unwrap_err();
 
-    assert!(matches!(refused, Error::Connect(_)));
+    assert!(matches!(refused.kind(), ErrorKind::Connect(_)));
     assert!(refused.to_string().contains("the proxy says no"), "{refused}");
     Ok(())
 }
 
 #[test]
-fn a_connector_runs_on_the_dedicated_thread() -> Outcome {
+fn a_connector_runs_on_the_dedicated_thread() -> TestResult {
     let server = TestServer::start()?;
     let connector = Connector::new(|host: String, port| async move {
         assert_eq!(std::thread::current().name(), Some("zookeeper"));

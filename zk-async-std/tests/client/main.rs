@@ -16,7 +16,7 @@ use async_std::{
     task::{block_on, sleep, spawn},
 };
 use zk_async_std::{
-    Connector, End, Error, OnExpiry,
+    Connector, End, ErrorKind, OnExpiry,
     recipes::{Lock, LockStatus},
 };
 use zk_testing::TestServer;
@@ -77,6 +77,6 @@ fn a_client_keeps_its_session_and_lock_while_all_workers_are_blocked() {
             assert_eq!(guard.status(), LockStatus::Held);
         }
         let error = without_standby.sync("/").await.unwrap_err();
-        assert!(matches!(error, Error::Ended { end: End::Expired, .. }), "{error}");
+        assert!(matches!(error.kind(), ErrorKind::Ended { end: End::Expired, .. }), "{error}");
     });
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use smol::Executor;
-use zk_async_std::{Client, End, Error, Sent, State};
+use zk_async_std::{Client, End, ErrorKind, Sent, State};
 use zk_testing::TestServer;
 
 use under_smol::OnSmol;
@@ -74,6 +74,6 @@ fn dropping_the_executor_ends_the_client() {
     drop(executor);
 
     let refused = smol::block_on(client.create("/a", b"").send());
-    assert!(matches!(refused, Err(Error::Ended { end: End::Closed, sent: Sent::No })), "{refused:?}");
+    assert_eq!(refused, Err(ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into()));
     assert!(server.get("/a").is_none());
 }

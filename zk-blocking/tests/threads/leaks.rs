@@ -95,7 +95,7 @@ fn clients_that_are_dropped_leave_nothing() {
         });
         server.resume();
     });
-    assert_no_leak("a client that is closed", &server, || connect(&server).close().wait());
+    assert_no_leak("a client that is closed", &server, || connect(&server).close().wait().unwrap());
     assert_no_leak("a client whose session has expired", &server, || {
         let client = connect(&server);
         let mut states = client.states();
@@ -115,6 +115,6 @@ fn clients_that_are_dropped_leave_nothing() {
         // `detach` stops the client, but leaves its session open for another client to resume.
         let credentials = connect(&server).detach().unwrap();
         let resumed = builder(&servers).resume(credentials).connect().wait().unwrap();
-        resumed.close().wait();
+        resumed.close().wait().unwrap();
     });
 }

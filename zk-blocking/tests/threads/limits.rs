@@ -1,5 +1,9 @@
 //! Timeouts that must end calls in time, and limits of the system.
 
+use std::future::{pending, ready};
+
+use zk_blocking::ErrorCode;
+
 use crate::{TIMEOUT, eventually, make_serial_requests, prelude::*, server_and_client, wait_or_panic};
 
 const LIMIT: Duration = Duration::from_millis(50);
@@ -33,15 +37,15 @@ fn a_timeout_fires_while_the_caller_blocks_on_the_socket() {
         server.pause();
 
         let mut are_all_on_time = true;
-        // `timeout` limits the request, whereas `wait_timeout` limits this thread's wait for any
+        // `timeout` limits the request, whereas `wait_or_none` limits this thread's wait for any
         // future.
         for limit in [LIMIT, Duration::from_millis(3)] {
             let begin = Instant::now();
             let error = client.exists("/").timeout(limit).wait().unwrap_err();
-            assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
+            assert_eq!(error, ErrorKind::TimedOut { sent: Sent::Perhaps }.into());
             are_all_on_time &= is_on_time(begin.elapsed(), limit);
             let begin = Instant::now();
-            assert_eq!(client.exists("/").wait_timeout(limit), Err(Elapsed));
+            assert_eq!(client.exists("/").wait_or_none(limit), None);
             are_all_on_time &= is_on_time(begin.elapsed(), limit);
         }
         server.resume();
@@ -80,7 +84,7 @@ fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
 
             let elapsed = begin.elapsed();
             server.resume();
-            assert!(matches!(error, Error::TimedOut { .. }), "{error:?}");
+            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error:?}");
             assert!(limit <= elapsed && elapsed < too_late, "{elapsed:?} for a limit of {limit:?}");
         });
     }
@@ -121,10 +125,11 @@ fn a_timeout_fires_when_the_server_reads_nothing() {
         let mut stuck: Vec<_> = (0..12).map(|_| client.set_data("/a", &data).send()).collect();
         let last = stuck.pop().unwrap();
         let begin = Instant::now();
-        assert!(last.wait_timeout(LIMIT).is_err());
+        assert_eq!(last.wait_or_none(LIMIT), None);
         let wait_time = begin.elapsed();
         let begin = Instant::now();
-        assert!(matches!(client.exists("/").timeout(LIMIT).wait(), Err(Error::TimedOut { .. })));
+        let error = client.exists("/").timeout(LIMIT).wait().unwrap_err();
+        assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
         let request_time = begin.elapsed();
 
         server.resume();
@@ -157,5 +162,53 @@ fn a_time_limit_ends_the_wait_for_a_future_that_keeps_waking_itself() {
         cx.waker().wake_by_ref();
         std::task::Poll::<()>::Pending
     });
-    assert!(busy.wait_timeout(Duration::from_millis(1)).is_err());
+    assert_eq!(busy.wait_or_none(Duration::from_millis(1)), None);
+}
+
+#[test]
+fn wait_timeout_returns_the_result_of_the_future() {
+    let (_server, client) = server_and_client();
+
+    let (path, _) = client.create("/a", b"").wait_timeout(TIMEOUT).unwrap();
+    let error = client.get_data("/missing").wait_timeout(TIMEOUT).unwrap_err();
+
+    assert_eq!(path, "/a");
+    assert_eq!(*error.kind(), ErrorKind::Server(ErrorCode::NoNode));
+    assert_eq!(error.to_string(), r#"getData "/missing": no such node"#);
+}
+
+#[test]
+fn the_error_of_wait_timeout_names_the_limit_and_the_callers_file_and_line() {
+    let line = line!() + 1;
+    let error = pending::<Result<(), Error>>().wait_timeout(LIMIT).unwrap_err();
+
+    assert_eq!(*error.kind(), ErrorKind::TimedOut { sent: Sent::Perhaps });
+    assert!(error.to_string().contains(&format!("50ms at {}:{line} ", file!())), "{error}");
+}
+
+#[test]
+fn wait_timeout_converts_its_error_to_that_of_the_future() {
+    let error = pending::<Result<(), Box<dyn std::error::Error>>>().wait_timeout(Duration::ZERO).unwrap_err();
+
+    assert_eq!(error.downcast_ref().map(Error::kind), Some(&ErrorKind::TimedOut { sent: Sent::Perhaps }));
+}
+
+#[test]
+fn wait_or_none_tells_its_limit_from_a_timeout_of_the_call() {
+    let (server, client) = server_and_client();
+    server.pause();
+
+    let by_limit = client.exists("/").timeout(TIMEOUT).wait_or_none(LIMIT);
+    let by_call = client.exists("/").timeout(LIMIT).wait_or_none(TIMEOUT);
+
+    server.resume();
+    assert_eq!(by_limit, None);
+    assert_eq!(by_call, Some(Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into())));
+}
+
+#[test]
+fn wait_or_none_returns_a_ready_output_with_any_limit() {
+    for limit in [Duration::ZERO, LIMIT, Duration::MAX] {
+        assert_eq!(ready(7).wait_or_none(limit), Some(7), "{limit:?}");
+    }
 }

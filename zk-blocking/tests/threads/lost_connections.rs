@@ -84,13 +84,12 @@ fn waiting_threads_reconnect_to_a_restarted_server() {
         let workers: Vec<_> = (0..8).map(|_| scope.spawn(|| make_serial_requests(&client, 200))).collect();
         while workers.iter().any(|worker| !worker.is_finished()) {
             server.restart();
-            // Lets the client reconnect before the next restart. By default, a read fails if it is
-            // in flight during repeated disconnects. `resend` keeps resending it.
-            wait_or_panic(client.exists("/").resend()).unwrap();
+            // Lets the client reconnect before the next restart.
+            wait_or_panic(client.exists("/")).unwrap();
         }
     });
 
     // Sessions survive a restart, so the client must have resumed its own instead of opening more.
     assert_eq!(server.sessions().len(), 1);
-    client.close().wait();
+    client.close().wait().unwrap();
 }

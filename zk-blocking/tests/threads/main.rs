@@ -67,7 +67,7 @@ impl Wake for PanickingWaker {
 /// Waits for a future, and panics after [`TIMEOUT`].
 #[track_caller]
 fn wait_or_panic<F: IntoFuture>(future: F) -> F::Output {
-    future.wait_timeout(TIMEOUT).expect("timed out")
+    future.wait_or_none(TIMEOUT).expect("timed out")
 }
 
 /// Polls `condition` until it holds, and panics after [`TIMEOUT`].

@@ -97,7 +97,7 @@ fn the_example_keeps_its_lock_through_a_restart_and_contends_again_after_an_expi
     let holder = server.children("/greeter");
 
     server.restart();
-    client.exists("/").resend().wait().unwrap();
+    client.exists("/").wait().unwrap();
     eventually(|| ask() == "hello");
     assert_eq!(server.children("/greeter"), holder);
 
@@ -110,7 +110,7 @@ fn the_example_keeps_its_lock_through_a_restart_and_contends_again_after_an_expi
 
     drop(guard);
     eventually(|| ask() == "hello");
-    client.close().wait();
+    client.close().wait().unwrap();
     assert_eq!(serving.join().unwrap().unwrap(), End::Closed);
 }
 
@@ -121,7 +121,7 @@ fn other_threads_wait_for_a_client_that_one_thread_drives() {
         for round in 0..100 {
             client.create(&format!("/{round}"), b"").wait().unwrap();
         }
-        client.close().wait();
+        client.close().wait().unwrap();
     });
 
     while event_loop.step().is_none() {}
@@ -170,7 +170,7 @@ fn dropping_the_driver_ends_its_clients_but_keeps_the_session() {
     drop(event_loop);
 
     let error = client.exists("/").wait().unwrap_err();
-    assert_eq!(error, Error::Ended { end: End::Closed, sent: Sent::No });
+    assert_eq!(error, ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into());
     // The stream of states must end too. Otherwise this loop hangs.
     while states.next().wait().is_some() {}
     assert_eq!(server.sessions().len(), 1);
@@ -205,7 +205,8 @@ fn a_panicking_waker_ends_the_client_and_the_driver() {
 
     assert_eq!(event_loop.driver.turn(), Some(End::Closed));
     assert_eq!(event_loop.driver.timeout(), None);
-    assert!(matches!(client.exists("/").wait(), Err(Error::Ended { .. })));
+    let error = client.exists("/").wait().unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::Ended { .. }), "{error}");
 }
 
 #[test]

@@ -190,7 +190,8 @@ fn a_panicking_waker_ends_the_client_but_not_the_waiting_thread() {
     // The stream of states ends when the client has ended.
     while wait_or_panic(states.next()).is_some() {}
 
-    assert!(matches!(wait_or_panic(client.exists("/")), Err(Error::Ended { end: End::Closed, .. })));
+    let error = wait_or_panic(client.exists("/")).unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::Closed, .. }), "{error}");
     eventually(|| server.connections() == 0);
 }
 

@@ -8,7 +8,5 @@ pub(crate) use std::{
     time::{Duration, Instant},
 };
 
-pub(crate) use zk_blocking::{
-    AddWatchMode, Client, Elapsed, End, Error, Sent, State, Wait, WaitForEvents, WatchedEventKind,
-};
+pub(crate) use zk_blocking::{AddWatchMode, Client, End, Error, ErrorKind, Sent, State, Wait, WatchedEventKind};
 pub(crate) use zk_testing::TestServer;

@@ -80,7 +80,7 @@ fn events_reach_a_watching_thread_while_another_thread_drives_the_client() {
     thread::scope(|scope| {
         scope.spawn(|| {
             for _ in 0..500 {
-                let event = tree.next_timeout(crate::TIMEOUT).unwrap().unwrap().unwrap();
+                let event = wait_or_panic(tree.recv()).unwrap();
                 assert_eq!(event.kind, WatchedEventKind::NodeCreated);
                 received.fetch_add(1, SeqCst);
             }
@@ -107,7 +107,7 @@ fn an_event_after_the_last_reply_is_delivered() {
         // instead of the mio poll. The event arrives after the last such read, with no request
         // outstanding, so the client must return to the poll to notice it.
         make_serial_requests(&client, 100);
-        let (_, _, mut watcher) = wait_or_panic(client.get_data("/a").watch()).unwrap();
+        let (_, _, watcher) = wait_or_panic(client.get_data("/a").watch()).unwrap();
         wait_or_panic(other.set_data("/a", b"")).unwrap();
         assert_eq!(wait_or_panic(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
     }
@@ -151,8 +151,8 @@ fn close_fails_the_request_of_another_waiting_thread() {
             })
         };
         receiver.recv().unwrap();
-        wait_or_panic(client.close());
-        assert!(matches!(waiting.join().unwrap(), Error::Ended { end: End::Closed, .. }));
+        wait_or_panic(client.close()).unwrap();
+        assert!(matches!(waiting.join().unwrap().kind(), ErrorKind::Ended { end: End::Closed, .. }));
     }
 
     assert_eq!(server.sessions().len(), 1, "only the bystander's session should be left");

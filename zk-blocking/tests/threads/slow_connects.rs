@@ -51,7 +51,7 @@ fn traced_child() {
     let client = crate::builder(&servers).connect_lazy();
     // Each call wakes the driver, which then checks its socket.
     for _ in 0..10 {
-        let outcome = client.exists("/").timeout(Duration::from_millis(30)).wait();
-        assert!(matches!(outcome, Err(Error::TimedOut { .. })), "{outcome:?}");
+        let error = client.exists("/").timeout(Duration::from_millis(30)).wait().unwrap_err();
+        assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
     }
 }

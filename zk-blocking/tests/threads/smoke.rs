@@ -1,4 +1,4 @@
-//! Basic tests of the blocking adapter: waits with timeouts, event iterators, large replies,
+//! Basic tests of the blocking adapter: waits with timeouts, watch events, large replies,
 //! connectors, and its independence of async runtimes.
 
 use std::{env, io, net::TcpStream, process::Command};
@@ -8,39 +8,38 @@ use zk_blocking::{Connector, WatchEnd};
 use crate::{prelude::*, server_and_client, wait_or_panic};
 
 #[test]
-fn next_timeout_returns_the_next_event_or_times_out() {
+fn a_limited_wait_returns_the_next_event_and_the_watch_outlasts_the_limit() {
     let server = TestServer::start().unwrap();
     let client = zk_blocking::connect(&server.connect_string()).unwrap();
     let mut watcher = wait_or_panic(client.add_watch("/a", AddWatchMode::Persistent)).unwrap();
 
-    assert_eq!(watcher.next_timeout(Duration::from_millis(20)), Err(Elapsed));
+    assert_eq!(watcher.recv().wait_or_none(Duration::from_millis(20)), None);
     wait_or_panic(client.create("/a", b"")).unwrap();
 
-    // The three `unwrap`s rule out a timeout, the end of the stream, and a `WatchEnd`.
-    let event = watcher.next_timeout(Duration::from_secs(10)).unwrap().unwrap().unwrap();
+    let event = watcher.recv().wait_timeout(Duration::from_secs(10)).unwrap();
     assert_eq!(event.kind, WatchedEventKind::NodeCreated);
     assert_eq!(&event.path[..], "/a");
-    assert_eq!(watcher.next_timeout(Duration::ZERO), Err(Elapsed));
+    assert_eq!(watcher.recv().wait_or_none(Duration::ZERO), None);
 }
 
 #[test]
-fn the_event_iterator_ends_with_the_watch() {
+fn a_thread_receives_all_events_and_then_the_end_of_the_watch() {
     let (_server, client) = server_and_client();
     let mut tree = wait_or_panic(client.add_watch("/", AddWatchMode::PersistentRecursive)).unwrap();
 
     let received = thread::scope(|scope| {
-        let received = scope.spawn(|| tree.events().collect::<Vec<_>>());
+        let received = scope.spawn(|| [(); 4].map(|()| wait_or_panic(tree.recv())));
         for path in ["/a", "/b", "/c"] {
             wait_or_panic(client.create(path, b"")).unwrap();
         }
-        wait_or_panic(client.close());
+        wait_or_panic(client.close()).unwrap();
         received.join().unwrap()
     });
 
     let (last, events) = received.split_last().unwrap();
     let paths: Vec<_> = events.iter().map(|event| event.as_ref().unwrap().path.to_string()).collect();
     assert_eq!(paths, ["/a", "/b", "/c"]);
-    assert_eq!(*last, Err(WatchEnd::Session(End::Closed)));
+    assert_eq!(*last, Err(ErrorKind::Watch(WatchEnd::Session(End::Closed)).into()));
 }
 
 #[test]
@@ -84,22 +83,17 @@ fn a_timed_out_write_is_an_error_that_says_it_may_have_been_applied() {
     let (server, client) = server_and_client();
     server.pause();
 
-    // The first `?` converts `Elapsed` into an `Error`. That conversion is what this test checks.
-    let create = || -> Result<(), Error> {
-        client.create("/a", b"").wait_timeout(Duration::from_millis(30))??;
-        Ok(())
-    };
+    let error = client.create("/a", b"").wait_timeout(Duration::from_millis(30)).unwrap_err();
 
-    let error = create().unwrap_err();
-    assert_eq!(error, Error::TimedOut { sent: Sent::Perhaps });
+    assert_eq!(error, ErrorKind::TimedOut { sent: Sent::Perhaps }.into());
     assert!(!error.is_certainly_not_applied());
     server.resume();
 }
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+type TestResult = Result<(), Box<dyn std::error::Error>>;
 
 #[test]
-fn a_connector_gets_names_unresolved() -> Outcome {
+fn a_connector_gets_names_unresolved() -> TestResult {
     let server = TestServer::start()?;
     let address = server.connect_string();
     let connector = Connector::new(move |host, port| {
@@ -116,19 +110,19 @@ fn a_connector_gets_names_unresolved() -> Outcome {
 }
 
 #[test]
-fn connect_error_includes_the_connector_error() -> Outcome {
+fn connect_error_includes_the_connector_error() -> TestResult {
     let connector = Connector::new(|_, _| Err(io::Error::other("the proxy says no")));
     let builder = zk_blocking::builder("zk1.not-known-here")?.fail_fast();
 
     let refused = builder.with_runtime(connector).connect().wait().unwrap_err();
 
-    assert!(matches!(refused, Error::Connect(_)));
+    assert!(matches!(refused.kind(), ErrorKind::Connect(_)));
     assert!(refused.to_string().contains("the proxy says no"), "{refused}");
     Ok(())
 }
 
 #[test]
-fn a_panic_of_the_connector_fails_the_attempt_at_once() -> Outcome {
+fn a_panic_of_the_connector_fails_the_attempt_at_once() -> TestResult {
     let connector = Connector::new(|_, _| panic!("deliberate panic of a connector"));
     let builder = zk_blocking::builder("zk1.not-known-here")?.link_timeout(Duration::from_secs(3600)).fail_fast();
 

@@ -1,7 +1,7 @@
 //! Finds servers of one ensemble whose trees differ, as after a restore that one of them missed.
 
 use zk_blocking::Wait;
-use zk_proto::{Server, Zxid, client::Error, code::ErrorCode, path::CONFIG_NODE};
+use zk_proto::{Server, Zxid, client::ErrorKind, code::ErrorCode, path::CONFIG_NODE};
 
 use super::{
     membership::{ClosingSession, works},
@@ -79,7 +79,7 @@ fn tree_at_rest<'a>(server: &'a Server, session: &ClosingSession, options: &Opti
 fn lacks_config_node(session: &ClosingSession, options: &Options) -> Option<bool> {
     match session.0.exists(CONFIG_NODE).timeout(options.timeout()).wait() {
         Ok(stat) => Some(stat.is_none()),
-        Err(Error::Server(ErrorCode::NoAuth)) => Some(false),
+        Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NoAuth) => Some(false),
         Err(_) => None,
     }
 }

@@ -2,7 +2,10 @@
 //!
 //! A version wraps around after 2^31 writes, so each such option allows negative numbers.
 
-use zk_proto::{client::Error, request::InvalidRequest};
+use zk_proto::{
+    client::{Error, ErrorKind},
+    request::InvalidRequest,
+};
 
 /// The protocol's wildcard, which would make a conditional write unconditional.
 const ANY_VERSION: i32 = -1;
@@ -10,5 +13,9 @@ const ANY_VERSION: i32 = -1;
 /// Rejects `--version -1`. The client library rejects it too, but only in a write, which a dry run
 /// never makes.
 pub(crate) fn validate(version: Option<i32>) -> Result<(), Error> {
-    if version == Some(ANY_VERSION) { Err(Error::Invalid(Box::new(InvalidRequest::Version))) } else { Ok(()) }
+    if version == Some(ANY_VERSION) {
+        Err(ErrorKind::Invalid(Box::new(InvalidRequest::Version)).into())
+    } else {
+        Ok(())
+    }
 }

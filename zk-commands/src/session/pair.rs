@@ -1,9 +1,7 @@
 //! The sessions of a command with two trees, such as `diff` and `mirror`.
 
-use zk_blocking::Wait;
-
 use super::Session;
-use crate::{failure::Failure, options::Options, output::Output, session::CLOSE_TIMEOUT};
+use crate::{failure::Failure, options::Options, output::Output};
 
 /// Runs `work` with a session for each of two trees. Both are the same session, unless `other`
 /// names the second tree's servers. Error messages label the trees with the two side names.
@@ -24,11 +22,10 @@ pub(crate) fn with_two_sessions(
         };
         let second = second.on_side(second_side);
         let outcome = work(&mut session.output, &first, &second);
-        if other.is_some() {
-            // If closing takes too long, the session expires on the server.
-            _ = second.client.close().wait_timeout(CLOSE_TIMEOUT);
+        if other.is_none() {
+            return outcome;
         }
-        outcome
+        outcome.and(super::close(&second.client).map_err(|failure| second.add_context(failure)))
     });
     // With two ensembles, a failure to connect to the first one needs its label too.
     if other.is_some() && !is_connected {

@@ -6,7 +6,11 @@
 //! transactions through both sessions: within one ensemble, their zxids never decrease.
 
 use zk_blocking::Wait;
-use zk_proto::{Zxid, client::Error, request::Op};
+use zk_proto::{
+    Zxid,
+    client::{Error, ErrorKind},
+    request::Op,
+};
 
 use super::{compare::TreeRoot, rebase::relative_path};
 use crate::{
@@ -56,9 +60,10 @@ fn empty_transaction(session: &Session) -> Result<Zxid, Error> {
     let mut attempts = 1;
     loop {
         match session.resend_throttled(send().wait(), send) {
+            Ok(_) => return Ok(client.last_zxid()),
             // A transaction that fails has a zxid too.
-            Ok(_) | Err(Error::Multi(_)) => return Ok(client.last_zxid()),
-            Err(Error::Lost) if attempts < ATTEMPTS => attempts += 1,
+            Err(error) if matches!(error.kind(), ErrorKind::Multi(_)) => return Ok(client.last_zxid()),
+            Err(error) if *error.kind() == ErrorKind::Lost && attempts < ATTEMPTS => attempts += 1,
             Err(error) => return Err(error),
         }
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use zk_proto::{
     acl::Perms,
-    client::{Client, Error, WatchEnd, Watcher},
+    client::{Client, Error, ErrorKind, Watcher},
     code::ErrorCode,
     record::Stat,
     session::{State, WatchedEvent},
@@ -38,8 +38,8 @@ const MAX_CHECKED_DESCENDANTS: usize = 1000;
 
 /// The result of [`ReadPermission::next_event`].
 pub(crate) enum WatchUpdate {
-    /// What [`Watcher::next`] has returned.
-    FromWatcher(Option<Result<WatchedEvent, WatchEnd>>),
+    /// What [`Watcher::recv`] has returned.
+    FromWatcher(Result<WatchedEvent, Error>),
     /// The node was unreadable, and is readable now. The server may have withheld events meanwhile.
     BecameReadable,
 }
@@ -64,7 +64,9 @@ impl<'a> ReadPermission<'a> {
     /// Fails if the node is unreadable.
     pub(crate) fn require(&mut self) -> Result<(), Failure> {
         match interrupt::wait(self.test_read())? {
-            Err(Error::Server(ErrorCode::NoAuth)) => Err(Needs::READ.denial().about(self.path)),
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NoAuth) => {
+                Err(Needs::READ.denial().about(self.path))
+            }
             // The watcher reports a lost connection or session, so this check need not.
             Ok(()) | Err(_) => Ok(()),
         }
@@ -73,8 +75,9 @@ impl<'a> ReadPermission<'a> {
     /// Prints a warning if the node has become unreadable. Fails only as [`interrupt::wait`] does.
     pub(crate) fn check(&mut self) -> Result<(), Failure> {
         match interrupt::wait(self.test_read())? {
-            Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => self.is_denied = false,
-            Err(Error::Server(ErrorCode::NoAuth)) => {
+            Ok(()) => self.is_denied = false,
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode) => self.is_denied = false,
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NoAuth) => {
                 if !self.is_denied {
                     warn_unreadable(self.path);
                 }
@@ -115,18 +118,19 @@ impl<'a> ReadPermission<'a> {
     /// an event, and returns early if the node has become readable.
     pub(crate) fn next_event(&mut self, watcher: &mut Watcher) -> Result<WatchUpdate, Failure> {
         loop {
-            match interrupt::wait(self.client.timeout(RECHECK_INTERVAL, watcher.next()))? {
-                Ok(event) => return Ok(WatchUpdate::FromWatcher(event)),
-                Err(Error::TimedOut { .. }) if self.is_connected() => {
+            let item = interrupt::wait(self.client.timeout(RECHECK_INTERVAL, watcher.recv()))?;
+            match item.as_ref().map_err(Error::kind) {
+                Err(ErrorKind::TimedOut { .. }) if self.is_connected() => {
                     let was_denied = self.is_denied;
                     self.check()?;
                     if was_denied && !self.is_denied {
                         return Ok(WatchUpdate::BecameReadable);
                     }
                 }
-                Err(Error::TimedOut { .. }) => {}
+                Err(ErrorKind::TimedOut { .. }) => {}
                 // The client has ended. The watcher's next item tells why.
-                Err(_) => return interrupt::wait(watcher.next()).map(WatchUpdate::FromWatcher),
+                Err(ErrorKind::Ended { .. }) => return interrupt::wait(watcher.recv()).map(WatchUpdate::FromWatcher),
+                Ok(_) | Err(_) => return Ok(WatchUpdate::FromWatcher(item)),
             }
         }
     }
@@ -147,10 +151,12 @@ impl<'a> ReadPermission<'a> {
             return Ok(());
         }
         match self.client.get_data(self.path).timeout(self.request_timeout).await {
+            Ok(_) => {}
             // A reply that is too large also shows that the server has allowed the read.
-            Ok(_) | Err(Error::ReplyTooLarge { .. }) => self.last_read = Some(stat),
+            Err(error) if matches!(error.kind(), ErrorKind::ReplyTooLarge { .. }) => {}
             Err(error) => return Err(error),
         }
+        self.last_read = Some(stat);
         Ok(())
     }
 }

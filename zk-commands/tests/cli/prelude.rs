@@ -15,7 +15,7 @@ pub(crate) use std::{
 };
 
 pub(crate) use serde_json::{Value, json};
-pub(crate) use zk_blocking::{Acl, Client, Wait};
+pub(crate) use zk_blocking::{Acl, Client, ErrorKind, Wait};
 pub(crate) use zk_proto::code::OpCode;
 pub(crate) use zk_testing::{
     Authority, TestServer,

@@ -75,7 +75,8 @@ fn walk_tree(client: &Client) {
 }
 
 fn load_tree_cache(client: &Client) {
-    assert!(TreeCache::new(client, "/t").unwrap().synced().wait().unwrap().errors().is_empty());
+    let view = TreeCache::new(client, "/t").unwrap().synced().wait().unwrap();
+    assert_eq!(view.iter().find_map(|(_, node)| node.err()), None);
 }
 
 fn export_tree(servers: &str) {

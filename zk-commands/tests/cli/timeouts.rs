@@ -26,9 +26,12 @@ pub(crate) fn retry_completion<T>(mut attempt: impl FnMut() -> T, is_complete: i
 }
 
 impl Zk {
-    /// Runs `zk complete` for a typed line, and runs it again if it times out.
+    /// Runs `zk complete --literal` for a typed line, and runs it again if it times out.
     pub(crate) fn complete(&self, line: &str) -> Outcome {
-        retry_completion(|| self.run_words(&["complete", "--", line]), |outcome| outcome.code != Some(exit::CONNECTION))
+        retry_completion(
+            || self.run_words(&["complete", "--literal", "--", line]),
+            |outcome| outcome.code != Some(exit::CONNECTION),
+        )
     }
 
     /// Asserts that a command ends at its `--timeout` with this exit code and these messages, in

@@ -87,7 +87,8 @@ pwd
 get db
 LINES
 # A completion gives up after two seconds, which a busy machine can exceed.
-completions() { zk complete -- "$1" || zk complete -- "$1" || zk complete -- "$1"; }
+complete_once() { zk complete --literal -- "$1"; }
+completions() { complete_once "$1" || complete_once "$1" || complete_once "$1"; }
 prints $'/config/db\n/config/new' completions "zk get /config/"
 
 # The past.

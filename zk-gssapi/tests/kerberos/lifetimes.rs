@@ -5,12 +5,12 @@
 use std::{fs, net::TcpListener, sync::Arc, time::Duration};
 
 use zk_gssapi::Gssapi;
-use zk_proto::client::{Builder, Client, Error};
+use zk_proto::client::{Builder, Client, Error, ErrorKind};
 
 use crate::{
     Adapter,
     realm::{ClosedPort, MINUTE, Realm, SHORT_LIFETIME, replace_kdc},
-    scenarios::{start_proxy, wait_for_auth_failure},
+    scenarios::{auth_failure_in_time, start_proxy},
 };
 
 /// Its tickets last `SHORT_LIFETIME`.
@@ -31,6 +31,7 @@ pub(crate) async fn wait_for_retries(client: &Client) {
             assert_eq!(client.sleep(Duration::from_millis(50)).await, Ok(()));
             assert_eq!(client.auth_failure(), None);
         }
+        Ok::<_, Error>(())
     };
     client.timeout(MINUTE, failed).await.unwrap();
 }
@@ -74,7 +75,10 @@ pub(crate) async fn clients_recover_after_their_tickets_expire_during_a_kdc_outa
     for gssapi in configs_with_keytab() {
         let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
         let error = builder.sasl(Arc::new(gssapi)).connect().await.unwrap_err();
-        assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
+        assert!(
+            matches!(error.kind(), ErrorKind::Connect(_)) && error.to_string().contains("Cannot contact any KDC"),
+            "{error}"
+        );
     }
 
     // Once the KDC is back, every client recovers. The one without a keytab cannot get new tickets
@@ -82,7 +86,7 @@ pub(crate) async fn clients_recover_after_their_tickets_expire_during_a_kdc_outa
     fs::write(&configuration, original_config).unwrap();
     run_kinit();
     for client in &clients {
-        client.exists("/").resend().timeout(MINUTE).await.unwrap();
+        client.exists("/").timeout(MINUTE).await.unwrap();
     }
 }
 
@@ -101,7 +105,7 @@ pub(crate) async fn a_refused_key_ends_the_session(adapter: impl Adapter, realm:
     client.sleep(SHORT_LIFETIME + Duration::from_secs(1)).await.unwrap();
     proxy.cut();
 
-    let text = client.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();
+    let text = auth_failure_in_time(&client, &client).await;
     // The message reports the failure to get new tickets, not the expiry of the old ones.
     assert!(text.contains("no tickets") && !text.contains("expired"), "{text}");
 }
@@ -147,7 +151,7 @@ pub(crate) async fn silent_kdcs_do_not_delay_a_login_with_valid_tickets(adapter:
     // another server's principal, for which it has no ticket, so it has to ask the silent KDC.
     let elsewhere = configs[0].clone().service_principal("zookeeper/elsewhere@EXAMPLE.COM");
     let blocked = clients[0].timeout(Duration::from_secs(1), adapter.connect(&realm.servers, elsewhere)).await;
-    assert!(blocked.is_err());
+    assert!(matches!(blocked.unwrap_err().kind(), ErrorKind::TimedOut { .. }));
 
     // `connect_each` asserts that no login is delayed. The first round starts the refreshes, and
     // the second runs while they block.

@@ -4,7 +4,7 @@
 use std::{fs, path::Path, process::Command, sync::Arc};
 
 use zk_gssapi::Gssapi;
-use zk_proto::client::{Builder, Client, Error};
+use zk_proto::client::{Builder, Client, Error, ErrorKind};
 use zk_settings::Settings;
 
 use crate::{
@@ -121,7 +121,10 @@ pub(crate) async fn expired_tickets_are_replaced_from_a_named_keytab_after_a_kdc
     let builder = Builder::new(&realm.servers).unwrap().with_runtime(adapter).fail_fast();
     let error = builder.sasl(Arc::new(during_outage.clone())).connect().await.unwrap_err();
 
-    assert!(matches!(error, Error::Connect(_)) && error.to_string().contains("Cannot contact any KDC"), "{error}");
+    assert!(
+        matches!(error.kind(), ErrorKind::Connect(_)) && error.to_string().contains("Cannot contact any KDC"),
+        "{error}"
+    );
     fs::write(&configuration, original_config).unwrap();
     for gssapi in [during_outage, after_outage] {
         adapter.connect(&realm.servers, gssapi).await.unwrap();

@@ -13,7 +13,7 @@ use zk_testing::ensemble::{self, Kdc};
 use crate::{
     Adapter,
     realm::{HOUR, MINUTE, Realm, SERVICE},
-    scenarios::wait_for_auth_failure,
+    scenarios::auth_failure_in_time,
 };
 
 pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_an_in_memory_cache(
@@ -38,7 +38,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_an_in_memory_c
     // Two more `Gssapi` values cache such tickets. Each connects again after one key change.
     let with_old_tickets = [new_gssapi(), new_gssapi()];
     for gssapi in &with_old_tickets {
-        adapter.connect(&servers, gssapi.clone()).await.unwrap().close().await;
+        adapter.connect(&servers, gssapi.clone()).await.unwrap().close().await.unwrap();
     }
     let [for_first_change, for_second_change] = with_old_tickets;
 
@@ -49,12 +49,12 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_an_in_memory_c
     server.start_again().unwrap();
 
     // The server refuses the old tickets. Clients with an in-memory cache replace them.
-    with_memory_cache.exists("/").resend().timeout(MINUTE).await.unwrap();
+    with_memory_cache.exists("/").timeout(MINUTE).await.unwrap();
     assert_eq!(with_memory_cache.metrics().sessions, 1);
     adapter.connect(&servers, for_first_change).await.unwrap();
     // The client with the cache file keeps its refused ticket, so its session ends. The timeout
     // runs on the other client, which stays alive.
-    with_memory_cache.timeout(MINUTE, wait_for_auth_failure(&with_file_cache)).await.unwrap();
+    auth_failure_in_time(&with_file_cache, &with_memory_cache).await;
     assert!(fs::read(realm.default_cache()).unwrap() == default_cache_before);
 
     // Second key change: the server does not get this key, so it refuses new tickets too.
@@ -63,7 +63,7 @@ pub(crate) async fn a_refused_ticket_is_replaced_once_and_only_in_an_in_memory_c
     // client whose first ticket is already new gives up after one attempt.
     for (gssapi, expected_attempts) in [(for_second_change, 2), (new_gssapi(), 1)] {
         let client = Builder::new(&servers).unwrap().with_runtime(adapter).sasl(Arc::new(gssapi)).connect_lazy();
-        with_memory_cache.timeout(MINUTE, wait_for_auth_failure(&client)).await.unwrap();
+        auth_failure_in_time(&client, &with_memory_cache).await;
         assert_eq!(client.metrics().dials, expected_attempts);
     }
 }

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use zk_gssapi::Gssapi;
 use zk_proto::{
     acl::Perms,
-    client::{Builder, Client, Error, States},
+    client::{Builder, Client, Error, ErrorKind, States},
     code::ErrorCode,
     record::Acl,
     session::{AuthFailure, End, State},
@@ -14,7 +14,7 @@ use zk_testing::ensemble::Proxy;
 
 use crate::{
     Adapter,
-    realm::{ClosedPort, Realm, SHORT_LIFETIME},
+    realm::{ClosedPort, MINUTE, Realm, SHORT_LIFETIME},
 };
 // The macro in `main.rs` looks up every scenario in this module.
 pub(crate) use crate::{lifetimes::*, named::*, rekey::*};
@@ -37,11 +37,16 @@ pub(crate) async fn wait_for_auth_failure(client: &Client) -> String {
     client.auth_failure().expect("the session ended with an auth failure").to_string()
 }
 
+/// As [`wait_for_auth_failure`], for at most a minute on the timer of `timer`.
+pub(crate) async fn auth_failure_in_time(client: &Client, timer: &Client) -> String {
+    timer.timeout(MINUTE, async { Ok::<_, Error>(wait_for_auth_failure(client).await) }).await.unwrap()
+}
+
 /// Asserts that connecting failed with `AuthFailed`, and returns the message.
 pub(crate) fn expect_auth_failure(outcome: Result<Client, Error>) -> String {
-    match outcome {
-        Err(Error::AuthFailed(failure)) => failure.to_string(),
-        other => panic!("expected an authentication failure, got {other:?}"),
+    match outcome.as_ref().map_err(Error::kind) {
+        Err(ErrorKind::AuthFailed(failure)) => failure.to_string(),
+        _ => panic!("expected an authentication failure, got {outcome:?}"),
     }
 }
 
@@ -65,7 +70,7 @@ pub(crate) async fn a_ticket_authenticates_every_connection(adapter: impl Adapte
 
     // Only Bob may use the node, so the write and the watch show that each new connection is his.
     for round in 0..3 {
-        let (_, _, mut watcher) = client.get_data(&path).watch().await.unwrap();
+        let (_, _, watcher) = client.get_data(&path).watch().await.unwrap();
         proxy.cut();
         wait_until_resumed(&mut states).await;
         client.set_data(&path, &[round]).await.unwrap();
@@ -122,7 +127,7 @@ pub(crate) async fn an_expired_ticket_fails_a_first_login_but_a_reconnect_retrie
     // This client has logged in before, so it retries until `kinit` provides a new ticket.
     wait_for_retries(&client).await;
     realm.kinit("short");
-    client.exists("/").resend().await.unwrap();
+    client.exists("/").await.unwrap();
 }
 
 pub(crate) async fn the_error_names_an_unknown_principal(adapter: impl Adapter, realm: &Realm) {
@@ -163,7 +168,7 @@ pub(crate) async fn without_a_kdc_the_client_keeps_retrying(adapter: impl Adapte
 
     // The client has retried until its connect timeout, instead of failing with `AuthFailed`.
     // The error quotes a failed attempt, where "given up for now" marks a temporary SASL failure.
-    assert!(matches!(error, Error::Connect(_)), "{error:?}");
+    assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error:?}");
     assert!(error.to_string().contains("given up for now: SASL: GSSAPI: "), "{error}");
 }
 

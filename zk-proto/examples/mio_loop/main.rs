@@ -34,7 +34,7 @@ use mio::{Events, Poll, Token, Waker};
 use zk_blocking::mio_waker;
 use zk_proto::{
     Next,
-    client::{Builder, Client, Driver, Error as ClientError},
+    client::{Builder, Client, Driver, Error as ClientError, ErrorKind},
     code::ErrorCode,
     session::End,
 };
@@ -134,8 +134,8 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
 /// and sessions expire.
 async fn update_greeting(client: Client, greeting: &RefCell<Bytes>) -> Result<(), ClientError> {
     loop {
-        match client.get_data("/greeting").watch().resend().await {
-            Ok((data, _, mut watcher)) => {
+        match client.get_data("/greeting").watch().await {
+            Ok((data, _, watcher)) => {
                 *greeting.borrow_mut() = data;
                 // Reads again when the node has changed, and when the watch has ended with its
                 // session.
@@ -148,10 +148,12 @@ async fn update_greeting(client: Client, greeting: &RefCell<Bytes>) -> Result<()
                     Err(error) => return Err(error),
                 }
             }
-            Err(ClientError::Ended { end: End::Closed, .. }) => return Ok(()),
-            // The client replaces an expired session, and the next read uses the new one.
-            Err(ClientError::Ended { end: End::Expired, .. }) => {}
-            Err(error) => return Err(error),
+            Err(error) => match error.kind() {
+                ErrorKind::Ended { end: End::Closed, .. } => return Ok(()),
+                // The client replaces an expired session, and the next read uses the new one.
+                ErrorKind::Ended { end: End::Expired, .. } => {}
+                _ => return Err(error),
+            },
         }
     }
 }

@@ -9,14 +9,17 @@ use std::{
 
 use mio::{Events, Interest, Poll, Registry, event::Event, net::TcpStream};
 use zk_blocking::Dialer;
-use zk_proto::{Instant, Next, Pump, client::Driver};
+use zk_proto::{
+    Instant, Next, Pump,
+    client::{ClockedDriver, Driver},
+};
 
 use super::ZOOKEEPER;
 
 // The loop's part.
 
 pub(crate) struct ZooKeeper {
-    driver: Driver,
+    driver: ClockedDriver,
     pump: Pump<TcpStream>,
     dialer: Dialer,
     start: SystemInstant,
@@ -24,10 +27,10 @@ pub(crate) struct ZooKeeper {
 }
 
 impl ZooKeeper {
-    pub(crate) fn new(mut driver: Driver, waker: Waker) -> Self {
+    pub(crate) fn new(driver: Driver, waker: Waker) -> Self {
         let start = SystemInstant::now();
         // With a clock, lock guards expire on time, even while the loop is blocked.
-        driver.set_clock(move || Instant::ORIGIN + start.elapsed());
+        let driver = driver.with_clock(move || Instant::ORIGIN + start.elapsed());
         Self { driver, pump: Pump::new(waker), dialer: Dialer::new(), start, is_write_blocked: false }
     }
 

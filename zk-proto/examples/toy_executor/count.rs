@@ -30,18 +30,18 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Runs the client's driver and the counting tasks until all have finished.
 pub(crate) fn run(servers: &str) -> Result<(), Box<dyn Error>> {
     let executor = Executor::new()?;
-    let (client, mut driver) = Builder::new(servers)?.request_timeout(TIMEOUT).build(seed());
+    let (client, driver) = Builder::new(servers)?.request_timeout(TIMEOUT).build(seed());
     let (sender, outcome) = mpsc::channel();
 
-    let io = ToyIo::new(&executor, &mut driver);
-    let driving = drive(driver, io);
+    let io = ToyIo::new(&executor);
+    let driving = drive(driver.with_clock(io.clock()), io);
     executor.spawn(async { println!("session   {}", driving.await) });
     executor.spawn({
         let executor = executor.clone();
         async move {
             let counted = count_together(&executor, &client).await;
-            _ = sender.send(counted.map(|counted| println!("counted   {counted}")));
-            client.close().await;
+            let printed = counted.map(|counted| println!("counted   {counted}"));
+            _ = sender.send(printed.and(client.close().await.map_err(Into::into)));
         }
     });
     executor.run()?;
@@ -72,8 +72,7 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
     // The thread counts as often as each task does.
     let goal = (TASKS + 1) * INCREMENTS_PER_TASK;
     loop {
-        // `resend` sends the read again if the connection is lost before the reply.
-        let (data, stat, mut watcher) = client.get_data(&path).watch().resend().await?;
+        let (data, stat, watcher) = client.get_data(&path).watch().await?;
         let counted = from_utf8(&data)?.parse::<i32>()?;
         // Counter and version both start at 0, and each write adds 1 to both.
         assert_eq!(stat.version, counted, "each write was one step");
@@ -83,7 +82,7 @@ async fn count_together(executor: &Executor, client: &Client) -> Outcome<i32> {
             println!("thread    {conflicts} conflicts");
             return Ok(counted);
         }
-        client.timeout(TIMEOUT, watcher.changed()).await??;
+        client.timeout(TIMEOUT, watcher.changed()).await?;
     }
 }
 

@@ -16,10 +16,7 @@ use rustix::{
     io::Errno,
     net::{AddressFamily, SocketType, connect, socket, sockopt::socket_error},
 };
-use zk_proto::{
-    Instant,
-    client::{Driver, Io},
-};
+use zk_proto::{Instant, client::Io};
 
 use super::executor::{Executor, Timer};
 
@@ -35,11 +32,14 @@ pub(crate) struct Stream {
 }
 
 impl ToyIo {
-    /// Also sets the driver's clock, so that lock guards expire on time while a task blocks.
-    pub(crate) fn new(executor: &Rc<Executor>, driver: &mut Driver) -> Self {
-        let origin = std::time::Instant::now();
-        driver.set_clock(move || Instant::ORIGIN + origin.elapsed());
-        Self { executor: executor.clone(), origin }
+    pub(crate) fn new(executor: &Rc<Executor>) -> Self {
+        Self { executor: executor.clone(), origin: std::time::Instant::now() }
+    }
+
+    /// Returns a clock for the driver, so that lock guards expire on time while a task blocks.
+    pub(crate) fn clock(&self) -> impl Fn() -> Instant + use<> {
+        let origin = self.origin;
+        move || Instant::ORIGIN + origin.elapsed()
     }
 
     /// Tries an operation. If it would block, wakes the task when the socket is ready.

@@ -9,7 +9,7 @@ use core::{
 use std::sync::Arc;
 
 use super::{
-    Error,
+    Error, ErrorKind,
     budget::Debt,
     state::{
         shared::{Readiness, Shared},
@@ -22,7 +22,7 @@ use crate::session::Sent;
 /// A future that completes after a duration or at a deadline. Returned by
 /// [`Client::sleep`](super::Client::sleep) and [`Client::sleep_until`](super::Client::sleep_until).
 ///
-/// It fails with [`Error::Ended`] if the client has ended permanently, because the driver then
+/// It fails with [`ErrorKind::Ended`] if the client has ended permanently, because the driver then
 /// stops.
 #[must_use = "futures do nothing unless awaited"]
 pub struct Sleep {
@@ -58,7 +58,7 @@ impl Future for Sleep {
                 return Readiness::Ready(Ok(()));
             };
             match permanent_end {
-                Some(end) => Readiness::Ready(Err(Error::Ended { end, sent: Sent::No })),
+                Some(end) => Readiness::Ready(Err(ErrorKind::Ended { end, sent: Sent::No }.into())),
                 None => Readiness::Pending(waker_slot),
             }
         }));
@@ -97,15 +97,15 @@ pub(super) async fn with_timeout<F: Future>(sleep: Sleep, future: F) -> Result<F
         match Pin::new(&mut sleep).poll(cx) {
             Poll::Pending => Poll::Pending,
             // `future` is opaque, so it may have sent a request.
-            Poll::Ready(Ok(())) => Poll::Ready(Err(Error::TimedOut { sent: Sent::Perhaps })),
+            Poll::Ready(Ok(())) => Poll::Ready(Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into())),
             // The session may have ended since the future was polled. Poll it again, because its
             // own error may say why.
             Poll::Ready(Err(ended)) => match future.as_mut().poll(cx) {
                 Poll::Ready(output) => Poll::Ready(Ok(output)),
-                Poll::Pending => Poll::Ready(Err(match ended {
+                Poll::Pending => Poll::Ready(Err(match *ended.kind() {
                     // The timer has sent nothing, but `future` may have.
-                    Error::Ended { end, .. } => Error::Ended { end, sent: Sent::Perhaps },
-                    error => error,
+                    ErrorKind::Ended { end, .. } => ErrorKind::Ended { end, sent: Sent::Perhaps }.into(),
+                    _ => ended,
                 })),
             },
         }

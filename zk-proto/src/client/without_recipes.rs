@@ -11,6 +11,10 @@ impl RecipeState {
     pub(super) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
         metrics
     }
+
+    pub(super) fn unsent_writes(&self) -> usize {
+        0
+    }
 }
 
 impl ClientState {

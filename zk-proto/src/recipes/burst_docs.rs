@@ -28,7 +28,7 @@ macro_rules! burst_docs {
     (holds_node) => {
         burst_docs!(
             "Each call can add ephemeral nodes to the session, whose paths are limited to about 2 MiB in total. Beyond \
-             that, calls fail with `Error::TooManyEphemerals`."
+             that, calls fail with `ErrorKind::TooManyEphemerals`."
         )
     };
     ($limit_text:literal) => {

@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     SessionId, Zxid,
-    client::{Call, CallError, Client, Error, Sleep, for_recipes::ErrorContext},
+    client::{Call, Client, Error, ErrorKind, Sleep},
     code::{ErrorCode, OpCode},
     record::Stat,
     request::{Create2, Delete, InvalidRequest, Request, SetData, Version},
@@ -47,8 +47,8 @@ const REFRESH_WAIT: Duration = Duration::from_secs(1);
 
 type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
-/// A write that is retried after a lost reply, instead of failing with [`Error::Lost`]. Returned by
-/// the `idempotent` method of a [`Call`]. Await it to run it.
+/// A write that is retried after a lost reply, instead of failing with [`ErrorKind::Lost`].
+/// Returned by the `idempotent` method of a [`Call`]. Await it to run it.
 ///
 /// **`Ok` means that the node reached the requested state, not that this call put it there.** At
 /// some moment during the call, the node existed with this data (`create`, `set_data`), or did not
@@ -118,14 +118,14 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// The errors of a plain call. A server error means that the write was not applied, or that its
 /// node has been deleted since. After the following four errors, the write may have been applied:
 ///
-/// * [`Error::Lost`]: the client cannot find out what happened. Other clients have changed the node
-///   since, or the server refuses the read or the resend. For a `delete`, see below.
-/// * [`Error::LostRepeatedly`]: the write itself seems to cause the disconnects, as one that is too
-///   large would. Four connections broke while it was in flight, and on the last one it was the
+/// * [`ErrorKind::Lost`]: the client cannot find out what happened. Other clients have changed the
+///   node since, or the server refuses the read or the resend. For a `delete`, see below.
+/// * [`ErrorKind::LostRepeatedly`]: the write itself seems to cause the disconnects, as one that is
+///   too large would. Four connections broke while it was in flight, and on the last one it was the
 ///   only request. A resend that was still queued when its connection was lost does not count.
-/// * [`Error::TimedOut`]: the call's [time limit](Call::timeout) has passed. It covers all attempts
-///   and the wait.
-/// * [`Error::Ended`]: the session has ended, and the client never resends in another session.
+/// * [`ErrorKind::TimedOut`]: the call's [time limit](Call::timeout) has passed. It covers all
+///   attempts and the wait.
+/// * [`ErrorKind::Ended`]: the session has ended, and the client never resends in another session.
 ///   ClickHouse Keeper does not resume sessions, so there every lost reply ends the call.
 ///
 /// If the server refuses a resent `delete` and the node exists, the error depends on the node's
@@ -143,13 +143,8 @@ pub struct IdempotentCall<'a, T> {
 
 impl<'a, T: Send + 'a> IdempotentCall<'a, T> {
     fn new(call: RetriedCall<'a>, operation: impl Operation<Output = T> + 'a) -> Self {
-        Self { call, outcome: Box::pin(call.run(operation)) }
-    }
-
-    /// Adds the operation and the path to an error, as [`Call::detailed`] does.
-    pub fn detailed(self) -> impl Future<Output = Result<T, CallError>> + use<'a, T> {
-        let RetriedCall { client, op, path, .. } = self.call;
-        ErrorContext::of_node(op, path, client.root()).attach_to(client, self)
+        let outcome = async move { call.run(operation).await.map_err(call.client.at(call.op.call_name(), call.path)) };
+        Self { call, outcome: Box::pin(outcome) }
     }
 }
 
@@ -207,7 +202,7 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
     ///
-    /// A sequential create fails with [`Error::Invalid`] before it is sent, because each resend
+    /// A sequential create fails with [`ErrorKind::Invalid`] before it is sent, because each resend
     /// would create another node. Use [`protected`](Self::protected) for that.
     pub fn idempotent(self) -> IdempotentCall<'a, (String, Stat)> {
         self.create_idempotently(Self::into_future)
@@ -225,7 +220,7 @@ impl<'a> Call<'a, Create2<'a>, (String, Stat)> {
         let path = request.path;
         if request.mode.is_sequential() {
             // Stores the error, which the first attempt returns.
-            self.fail_with(Error::Invalid(Box::new(InvalidRequest::SequentialNotIdempotent)));
+            self.fail_with(ErrorKind::Invalid(Box::new(InvalidRequest::SequentialNotIdempotent)).into());
         }
         IdempotentCall::new(RetriedCall::new(&self, path), Create { call: self, run_attempt })
     }
@@ -288,13 +283,13 @@ impl<'a> RetriedCall<'a> {
         start: CallStart,
         result: Result<O::Output, Error>,
     ) -> Result<O::Output, Error> {
-        if !matches!(result, Err(Error::Lost)) {
+        if !matches!(&result, Err(error) if *error.kind() == ErrorKind::Lost) {
             return result;
         }
         let client = self.client;
         let CallStart { session, last_zxid, timer } = start;
         // A lazy client may have had no session yet when the call began.
-        let session = session.or(client.session()).ok_or(Error::Lost)?;
+        let session = session.or(client.session()).ok_or(ErrorKind::Lost)?;
         let lost = LostAttempt { session, last_zxid };
         let mut time_limit = pin!(async {
             let Some(timer) = timer else { return pending().await };
@@ -305,7 +300,7 @@ impl<'a> RetriedCall<'a> {
         let success = first! {
             result = Box::pin(self.recover(operation, tracker, lost)) => result?,
             elapsed = &mut time_limit => return Err(match elapsed {
-                Ok(()) => Error::TimedOut { sent: Sent::Perhaps },
+                Ok(()) => ErrorKind::TimedOut { sent: Sent::Perhaps }.into(),
                 Err(client_ended) => mark_maybe_applied(client_ended),
             }),
         };
@@ -315,7 +310,7 @@ impl<'a> RetriedCall<'a> {
         };
         // The write is done, so a timeout is no longer an error.
         first! {
-            refreshed = Box::pin(client.timeout(REFRESH_WAIT, operation.refresh(self, lost, applied.clone()))) => {
+            refreshed = Box::pin(client.limit_time(REFRESH_WAIT, operation.refresh(self, lost, applied.clone()))) => {
                 Ok(refreshed.unwrap_or(applied))
             },
             _ = time_limit => Ok(applied),
@@ -420,7 +415,7 @@ impl<'a> RetriedCall<'a> {
                 // The node is gone, so nothing of the write remains either way.
                 Some(ErrorCode::NoNode) => Err(error),
                 // The lost attempt may have been applied, but the resend's error would deny that.
-                Some(_) => Err(Error::Lost),
+                Some(_) => Err(ErrorKind::Lost.into()),
             },
         }
     }
@@ -525,7 +520,7 @@ impl RetriedCall<'_> {
             sync_then_read(client.sync(self.path).in_session(session), client.get_data(self.path).in_session(session))
         };
         match retry_in_session(client, read).await {
-            Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
+            Err(error) if error.is_server_code(ErrorCode::NoNode) => Ok(None),
             read => read.map(Some),
         }
     }

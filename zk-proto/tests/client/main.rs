@@ -16,6 +16,7 @@ mod calls;
 mod data;
 mod driver;
 mod election;
+mod error_places;
 mod every_recipe;
 mod locks;
 mod membership;

@@ -51,7 +51,8 @@ fn a_request_has_the_timeout_of_the_settings() {
 
     server.pause();
 
-    assert!(matches!(client.get_data("/").wait(), Err(zk_blocking::Error::TimedOut { .. })));
+    let error = client.get_data("/").wait().unwrap_err();
+    assert!(matches!(error.kind(), zk_blocking::ErrorKind::TimedOut { .. }), "{error}");
 }
 
 #[test]

@@ -10,7 +10,7 @@ mod example;
 use std::{
     env, fs,
     io::{BufRead, BufReader, Lines},
-    process::{Child, ChildStdout, Command, Stdio},
+    process::{self, Child, ChildStdout, Command, Stdio},
     sync::mpsc::{self, RecvTimeoutError, Sender},
     thread,
     time::{Duration, Instant},
@@ -28,6 +28,8 @@ use crate::support::{Directory, child_test_command, is_child_process, run};
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(8);
 /// After this time, a service is killed, so that a test fails instead of hanging.
 const LIFETIME: Duration = Duration::from_secs(120);
+/// Precedes the error of the example's `main` in the output.
+const ERROR_PREFIX: &str = "main has failed: ";
 
 /// Both clients must understand Java's syntax here: a Unicode escape, `:` in place of `=`, and a
 /// hexadecimal number. FIPS mode is off because newer releases refuse DIGEST-MD5 in it.
@@ -56,7 +58,10 @@ const DEBIAN_JARS: [&str; 5] =
 fn run_example() {
     // True only if `Service::start` has launched this test binary, not under `--include-ignored`.
     if is_child_process() {
-        example::main().unwrap();
+        if let Err(error) = example::main() {
+            println!("{ERROR_PREFIX}{error}");
+            process::exit(1);
+        }
     }
 }
 
@@ -80,17 +85,18 @@ fn the_service_and_the_java_client_use_the_same_files() {
     let metrics = fs::read_to_string(first.directory.path.join("service.prom")).unwrap();
     assert!(metrics.contains("# TYPE "), "{metrics}");
 
-    first.stop();
+    first.stop().unwrap();
     second.wait_for("swept the orders");
 
     // Shutdown is slowest with a paused server: the service waits for the reply to its close.
     server.pause().unwrap();
-    second.stop();
+    let error = second.stop().unwrap_err();
+    assert!(error.contains("no server has confirmed the end of the session"), "{error}");
     // A service that has never connected stops in time too.
     server.kill().unwrap();
     let mut third = Service::start("third", &directory, &servers);
     third.wait_for("could not connect");
-    third.stop();
+    third.stop().unwrap();
 }
 
 /// Writes the client's files, and starts a server that requires TLS with a certificate, and SASL.
@@ -164,14 +170,17 @@ impl Service {
         assert!(!printed.contains("secret"), "{printed}");
     }
 
-    /// Sends SIGTERM, and asserts a clean exit within `SHUTDOWN_LIMIT`.
+    /// Sends SIGTERM, and asserts an exit within `SHUTDOWN_LIMIT`. Returns the result of `main`.
     #[track_caller]
-    fn stop(mut self) {
+    fn stop(mut self) -> Result<(), String> {
         let start = Instant::now();
         signal(self.child.id(), "-TERM");
         let status = self.child.wait().unwrap();
         println!("stopped after {:?}", start.elapsed());
-        assert!(status.success() && start.elapsed() < SHUTDOWN_LIMIT, "{status} after {:?}", start.elapsed());
+        assert!(start.elapsed() < SHUTDOWN_LIMIT, "{status} after {:?}", start.elapsed());
+        let error = self.output.find_map(|line| Some(line.unwrap().split_once(ERROR_PREFIX)?.1.to_owned()));
+        assert_eq!(status.success(), error.is_none(), "{status}: {error:?}");
+        error.map_or(Ok(()), Err)
     }
 }
 

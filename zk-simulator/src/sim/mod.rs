@@ -159,10 +159,6 @@ pub use report::{Coverage, Failure, Report, Violation};
 pub use shrink::shrink;
 pub use workload::{Application, Phase, Process, Workload};
 
-#[doc(hidden)]
-#[expect(deprecated, reason = "programs may still use them")]
-pub use crate::renamed::{Dice, Truth};
-
 use simulation::Simulation;
 #[doc(hidden)]
 pub use simulation::scripted;

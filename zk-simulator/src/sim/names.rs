@@ -95,27 +95,27 @@ pub(crate) fn operation(op: OpCode) -> &'static str {
 }
 
 pub(crate) fn error(error: &client::Error) -> &'static str {
-    match error {
-        client::Error::Server(_) => "Server",
-        client::Error::NoChroot(_) => "NoChroot",
-        client::Error::Multi(_) => "Multi",
-        client::Error::Lost => "Lost",
-        client::Error::TimedOut { sent: Sent::No } => "TimedOut, not sent",
-        client::Error::TimedOut { sent: Sent::Perhaps } => "TimedOut, perhaps carried out",
-        client::Error::SessionChanged => "SessionChanged",
-        client::Error::AuthFailed(_) => "AuthFailed",
-        client::Error::Ended { sent: Sent::No, .. } => "Ended, not sent",
-        client::Error::Ended { sent: Sent::Perhaps, .. } => "Ended, perhaps carried out",
-        client::Error::Full => "Full",
-        client::Error::TooManyWatches { .. } => "TooManyWatches",
-        client::Error::TooLarge { .. } => "TooLarge",
-        client::Error::ReplyTooLarge { .. } => "ReplyTooLarge",
-        client::Error::Invalid(_) => "Invalid",
-        client::Error::Modes(..) => "Modes",
-        client::Error::Malformed(_) => "Malformed",
-        client::Error::Watch(_) => "Watch",
-        client::Error::Connect(_) => "Connect",
-        client::Error::ConnectString(_) => "ConnectString",
+    match error.kind() {
+        client::ErrorKind::Server(_) => "Server",
+        client::ErrorKind::NoChroot(_) => "NoChroot",
+        client::ErrorKind::Multi(_) => "Multi",
+        client::ErrorKind::Lost => "Lost",
+        client::ErrorKind::TimedOut { sent: Sent::No } => "TimedOut, not sent",
+        client::ErrorKind::TimedOut { sent: Sent::Perhaps } => "TimedOut, perhaps carried out",
+        client::ErrorKind::SessionChanged => "SessionChanged",
+        client::ErrorKind::AuthFailed(_) => "AuthFailed",
+        client::ErrorKind::Ended { sent: Sent::No, .. } => "Ended, not sent",
+        client::ErrorKind::Ended { sent: Sent::Perhaps, .. } => "Ended, perhaps carried out",
+        client::ErrorKind::Full => "Full",
+        client::ErrorKind::TooManyWatches { .. } => "TooManyWatches",
+        client::ErrorKind::TooLarge { .. } => "TooLarge",
+        client::ErrorKind::ReplyTooLarge { .. } => "ReplyTooLarge",
+        client::ErrorKind::Invalid(_) => "Invalid",
+        client::ErrorKind::Modes(..) => "Modes",
+        client::ErrorKind::Malformed(_) => "Malformed",
+        client::ErrorKind::Watch(_) => "Watch",
+        client::ErrorKind::Connect(_) => "Connect",
+        client::ErrorKind::ConnectString(_) => "ConnectString",
         _ => UNCLASSIFIED,
     }
 }
@@ -145,8 +145,6 @@ pub(crate) fn event(kind: WatchedEventKind) -> &'static str {
         WatchedEventKind::NodeDeleted => "NodeDeleted",
         WatchedEventKind::NodeDataChanged => "NodeDataChanged",
         WatchedEventKind::NodeChildrenChanged => "NodeChildrenChanged",
-        WatchedEventKind::Resync => "Resync",
-        WatchedEventKind::Unsupported => "Unsupported",
         _ => UNCLASSIFIED,
     }
 }

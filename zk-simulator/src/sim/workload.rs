@@ -147,8 +147,7 @@ impl RunState {
 #[derive(Clone)]
 pub struct Process {
     pub(crate) number: u32,
-    /// The clock of the process, if its client got it through `Driver::set_clock`.
-    pub(crate) driver_clock: Option<Clock>,
+    pub(crate) clock: Clock,
     pub(crate) net: Rc<RefCell<Net>>,
     /// Spawned futures that the executor has yet to pick up.
     pub(crate) spawn_queue: SpawnQueue,
@@ -238,18 +237,6 @@ impl Process {
     /// Calls a function with the ensemble's committed history.
     pub fn oracle<T>(&self, read: impl FnOnce(&Oracle) -> T) -> T {
         read(&self.net.borrow().checker.oracle)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `rng`")]
-    pub fn dice<T>(&self, draw: impl FnOnce(&mut Rng) -> T) -> T {
-        self.rng(draw)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "renamed to `oracle`")]
-    pub fn truth<T>(&self, read: impl FnOnce(&Oracle) -> T) -> T {
-        self.oracle(read)
     }
 
     /// Counts an event that must occur for at least one seed. The name is one of

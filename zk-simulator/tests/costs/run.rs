@@ -16,7 +16,10 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::future::{Either, select, try_join_all};
-use zk_proto::{Instant, client::Client};
+use zk_proto::{
+    Instant,
+    client::{self, Client, ErrorKind},
+};
 use zk_simulator::sim::scripted::{self, Controls};
 
 use crate::{
@@ -43,6 +46,25 @@ pub(crate) type Fallible<T = ()> = Result<T, Box<dyn Error>>;
 
 pub(crate) fn ensure(condition: bool, harm: &str) -> Fallible {
     if condition { Ok(()) } else { Err(harm.into()) }
+}
+
+/// Returns whether a recipe has confirmed its write. A fault or contention may keep it from that,
+/// which is only a cost. Any other error is harm.
+pub(crate) fn is_confirmed<T>(result: Result<T, client::Error>) -> Fallible<bool> {
+    match result {
+        Ok(_) => Ok(true),
+        Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::GaveUp | ErrorKind::NotHeld) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Closes a client, which must not abandon a write. The simulated server resets some connections
+/// after a close, which discards its confirmation.
+pub(crate) async fn close_client(client: &Client) -> Fallible {
+    match client.close().await {
+        Err(error) if matches!(error.kind(), ErrorKind::CloseIncomplete { abandoned_writes: 0, .. }) => Ok(()),
+        result => Ok(result?),
+    }
 }
 
 /// The size of a node's data.

@@ -34,8 +34,8 @@ pub trait AdapterWithIo: Adapter {
     /// Runs a driver in a task of its own, on a *bent* `Io`: the adapter's own, with `fault`
     /// injected.
     ///
-    /// Implement it as `spawn(drive(driver, FaultyIo::new(io, fault)))`, with a
-    /// [`FaultyIo`](super::FaultyIo). The suite cannot make this call itself: the compiler needs
-    /// the concrete `Io` type to prove that the future is `Send`.
+    /// Implement it as `spawn(drive(driver.with_clock(clock), FaultyIo::new(io, fault)))`, with a
+    /// [`FaultyIo`](super::FaultyIo) and the clock of `io`. The suite cannot make this call itself:
+    /// the compiler needs the concrete `Io` type to prove that the future is `Send`.
     fn start_bent(&self, driver: Driver, fault: IoFault);
 }

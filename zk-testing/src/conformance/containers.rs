@@ -31,8 +31,8 @@ async fn add_and_delete_child(client: &Client, path: &str) {
 async fn wait_for_sweep(client: &Client) {
     for container in ["/first", "/second"] {
         client.create(container, b"").container().await.unwrap();
-        let (_, mut watcher) = client.exists(container).watch().await.unwrap();
+        let (_, watcher) = client.exists(container).watch().await.unwrap();
         add_and_delete_child(client, container).await;
-        assert_eq!(next_event(&mut watcher).await, (WatchedEventKind::NodeDeleted, container.into()));
+        assert_eq!(next_event(watcher.changed()).await, (WatchedEventKind::NodeDeleted, container.into()));
     }
 }

@@ -146,8 +146,8 @@ pub fn main(adapter: impl Adapter) {
 async fn hold_a_session(context: &TestContext, servers: &str, timeout: Duration) {
     let client = with_timeout(context.builder(servers).session_timeout(timeout).connect()).await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut watcher) = client.exists("/watched").watch().await.unwrap();
-    let (_, mut session_query) = client.exists("/ask").watch().await.unwrap();
+    let (_, watcher) = client.exists("/watched").watch().await.unwrap();
+    let (_, session_query) = client.exists("/ask").watch().await.unwrap();
     let queried_client = client.clone();
     context.spawn(async move {
         if let Ok(event) = watcher.changed().await {
@@ -211,7 +211,7 @@ async fn create_and_drop_clients(context: &TestContext, servers: &str) {
     let first = context.connect(servers).await;
     // Uses a timer, so that the timer thread exists before the resources are counted.
     sleep(Duration::from_millis(1)).await;
-    with_timeout(first.close()).await;
+    with_timeout(first.close()).await.unwrap();
     drop(first);
     wait_for_resources(context, |counts| counts.sockets == runtime_sockets && counts.tasks == 0).await;
     let before = ResourceCounts::now(context);

@@ -272,8 +272,7 @@ fn is_in_sample(test_name: &str) -> bool {
 
 /// Returns the number that selects the sample: zero, unless a variable sets it.
 fn sample_seed() -> u64 {
-    // `ZK_TESTING_DAY` is the variable's former name.
-    let number = env::var("ZK_TEST_ROTATION").or_else(|_| env::var("ZK_TESTING_DAY"));
+    let number = env::var("ZK_TEST_ROTATION");
     number.map_or(0, |number| number.parse().expect("ZK_TEST_ROTATION is a number"))
 }
 

@@ -83,7 +83,7 @@ define_scenarios! {
         trees_larger_than_one_transaction_are_deleted,
     }
     watches: Core {
-        every_one_shot_watch_fires_once,
+        every_one_shot_watch_reports_the_first_change,
         deletion_fires_every_one_shot_watch_of_the_node,
         the_event_of_another_clients_write_comes_before_a_reply_that_shows_it needs [NoDisconnectOnUnsupportedOp],
         the_watch_of_a_dropped_watcher_is_removed needs [RecursiveWatches],
@@ -301,7 +301,7 @@ define_scenarios! {
     services: Recipe {
         an_instance_has_curators_format_until_it_is_unregistered,
         static_instances_stay_when_their_registration_is_dropped,
-        instances_that_cannot_be_decoded_are_reported_and_left_out,
+        instances_that_cannot_be_decoded_are_errors_and_not_picked,
         instances_of_druid_spring_cloud_and_dubbo_are_found,
         an_instance_with_errors_is_only_used_if_it_is_the_last,
         a_pick_looks_at_few_of_many_instances,
@@ -320,9 +320,9 @@ define_scenarios! {
         children_are_followed_with_their_data_and_in_their_order,
         a_slow_reader_gets_the_newest_state_of_each_child,
         children_count_as_settled_after_a_time_without_changes,
-        an_unreadable_child_is_left_out_and_does_not_delay_the_others,
+        an_unreadable_child_is_an_error_and_does_not_delay_the_others,
         a_cache_can_skip_the_data_of_children,
-        a_dropped_cache_ends_its_events_and_leaves_no_watch needs [WatchRemoval, FourLetterWords],
+        a_cache_runs_until_its_events_are_dropped_and_leaves_no_watch needs [WatchRemoval, FourLetterWords],
     }
     node_caches: Recipe {
         a_node_is_followed_through_deletions_and_creations,

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::{sync::watch, task::JoinSet};
 use zk_testing::tokio::{Cluster, Fault};
 use zk_tokio::{
-    AddWatchMode, Client, Error, ErrorCode, WatchedEventKind,
+    AddWatchMode, Client, Error, ErrorCode, ErrorKind, WatchedEventKind,
     recipes::{FencingToken, Lock},
 };
 
@@ -134,10 +134,15 @@ fn an_ignored_resync_leaves_a_setting_stale() {
         loop {
             let mut watcher = retry_on_fault(|| client.add_watch("/limit", AddWatchMode::Persistent)).await?;
             setting.send_replace(number(&retry_on_fault(|| client.get_data("/limit")).await?.0));
-            while let Ok(event) = watcher.changed().await {
-                // After a reconnect, the watcher gets a resync event in place of the changes that
-                // it has missed. The buggy version ignores that event.
-                if version == Version::Corrected || event.kind == WatchedEventKind::NodeDataChanged {
+            loop {
+                let should_read = match watcher.recv().await {
+                    Ok(event) => event.kind == WatchedEventKind::NodeDataChanged,
+                    // After a reconnect, the watcher gets this error in place of the changes that
+                    // it has missed. The buggy version ignores it.
+                    Err(error) if *error.kind() == ErrorKind::Resync => version == Version::Corrected,
+                    Err(_) => break,
+                };
+                if should_read {
                     setting.send_replace(number(&retry_on_fault(|| client.get_data("/limit")).await?.0));
                 }
             }
@@ -165,7 +170,7 @@ fn a_refused_read_is_taken_for_a_missing_node() {
             match client.get_data("/replicas").await {
                 Ok((data, _)) => return Ok(number(&data)),
                 // The bug: any server error selects the default, even `ThrottledOp`.
-                Err(Error::Server(_)) => return Ok(1),
+                Err(error) if matches!(error.kind(), ErrorKind::Server(_)) => return Ok(1),
                 Err(_) => {}
             }
         }
@@ -173,7 +178,7 @@ fn a_refused_read_is_taken_for_a_missing_node() {
 
     async fn corrected(client: &Client) -> Result<u32, Error> {
         match retry_on_fault(|| client.get_data("/replicas")).await {
-            Err(Error::Server(ErrorCode::NoNode)) => Ok(1),
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode) => Ok(1),
             read => Ok(number(&read?.0)),
         }
     }

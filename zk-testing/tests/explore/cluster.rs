@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
 use zk_tokio::{
-    Acl, Client, End, Error, ErrorCode, Sent, State,
+    Acl, Client, End, Error, ErrorCode, ErrorKind, Sent, State,
     acl::Perms,
     code::OpCode,
     recipes::{LeaderLatch, NodeCache},
@@ -119,7 +119,7 @@ async fn a_watcher_learns_when_the_session_of_a_crashed_client_expires() -> Test
     let crashing = cluster.connect().await?;
     let observer = cluster.connect().await?;
     crashing.create("/worker", b"").ephemeral().await?;
-    let (_, mut watcher) = observer.exists("/worker").watch().await?;
+    let (_, watcher) = observer.exists("/worker").watch().await?;
     sleep_secs(101).await;
 
     let start = Instant::now();
@@ -174,7 +174,7 @@ async fn empty_containers_and_ttl_nodes_are_deleted_on_time() -> TestResult {
     client.create("/box", b"").container().await?;
     client.create("/box/item", b"").await?;
     sleep_secs(100).await;
-    let (_, mut container) = client.exists("/box").watch().await?;
+    let (_, container) = client.exists("/box").watch().await?;
 
     let start = Instant::now();
     client.delete("/box/item").await?;
@@ -205,7 +205,7 @@ async fn only_delayed_replies_take_virtual_time_and_a_cut_loses_them() -> TestRe
     let pending = client.create("/lost", b"").send();
     sleep_secs(1).await;
     cluster.cut_connections();
-    assert_eq!(pending.await, Err(Error::Lost));
+    assert_eq!(pending.await, Err(ErrorKind::Lost.into()));
     assert!(cluster.get("/lost").is_some());
     Ok(())
 }
@@ -287,7 +287,10 @@ macro_rules! check_expiry_at_request {
         assert_eq!($client.exists("/early").await?, None, "only a create triggers the expiry");
         let error = $client.create("/early", b"").await.unwrap_err();
         // The error depends on whether the client learns of the disconnect or the expiry first.
-        assert!(matches!(error, Error::Lost | Error::Ended { end: End::Expired, sent: Sent::Perhaps }), "{error}");
+        assert!(
+            matches!(error.kind(), ErrorKind::Lost | ErrorKind::Ended { end: End::Expired, sent: Sent::Perhaps }),
+            "{error}"
+        );
         assert!($server.get("/early").is_none());
 
         // Wait for the next session.
@@ -334,5 +337,28 @@ async fn a_session_that_only_reads_stays_alive_on_keeper() -> TestResult {
     }
 
     assert_eq!(client.session(), session);
+    Ok(())
+}
+
+/// ClickHouse Keeper closes the connection instead of answering `closeSession`.
+#[tokio::test(start_paused = true)]
+async fn a_close_on_keeper_succeeds_unless_the_connection_was_lost_before() -> TestResult {
+    for version in [Version::Keeper, Version::Keeper26] {
+        let cluster = Cluster::from_builder(TestServer::builder().version(version))?;
+        let idle = cluster.connect().await?;
+        let owner = cluster.connect().await?;
+        let cut_off = cluster.connect().await?;
+        owner.create("/own", b"").ephemeral().await?;
+
+        idle.close().await?;
+        owner.close().await?;
+        cluster.refuse_connections(true);
+        cluster.cut_connections();
+        sleep_secs(1).await;
+        let unconfirmed = cut_off.close().await;
+
+        assert_eq!(cluster.get("/own"), None);
+        assert_eq!(unconfirmed, Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
+    }
     Ok(())
 }

@@ -53,7 +53,8 @@ fn an_exploration_without_a_fault_fails() {
     let reliable = Explorer::new().try_run(|cluster: Cluster| create_nodes(cluster.reliable(), 3));
     let unconnected = Explorer::new().try_run(async |_| {});
     // A client that only closes its session counts as unused.
-    let unused = Explorer::new().try_run(async |cluster: Cluster| _ = cluster.connect().await.unwrap().close().await);
+    let unused =
+        Explorer::new().try_run(async |cluster: Cluster| cluster.connect().await.unwrap().close().await.unwrap());
 
     for failure in [reliable, unconnected, unused] {
         let report = failure.unwrap_err().to_string();

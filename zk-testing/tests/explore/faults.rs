@@ -7,7 +7,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use zk_testing::tokio::{Cluster, Explorer, Fault};
-use zk_tokio::{AddWatchMode, Error, ErrorCode, WatchedEventKind};
+use zk_tokio::{AddWatchMode, Error, ErrorCode, ErrorKind, WatchedEventKind};
 
 use crate::support::{
     cluster::{TestResult, set_up_nodes, sleep_secs},
@@ -39,7 +39,7 @@ fn write_outcome_and_recovery_time_per_fault() {
         Case {
             // The connection is cut before the write reaches the server.
             fault: "cut",
-            result: Err(Error::Lost),
+            result: Err(ErrorKind::Lost.into()),
             returns_after_secs: 0,
             write_visible: false,
             ephemeral_visible: true,
@@ -48,7 +48,7 @@ fn write_outcome_and_recovery_time_per_fault() {
         Case {
             // The server applies the write, and the connection is cut before the reply.
             fault: "lost",
-            result: Err(Error::Lost),
+            result: Err(ErrorKind::Lost.into()),
             returns_after_secs: 0,
             write_visible: true,
             ephemeral_visible: true,
@@ -58,7 +58,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             // As "cut", but new connections are refused until the session has expired. That takes
             // its timeout plus one server tick of 2 s.
             fault: "expired",
-            result: Err(Error::Lost),
+            result: Err(ErrorKind::Lost.into()),
             returns_after_secs: 0,
             write_visible: false,
             ephemeral_visible: false,
@@ -76,7 +76,7 @@ fn write_outcome_and_recovery_time_per_fault() {
         Case {
             // The server refuses the write, as if overloaded.
             fault: "throttled",
-            result: Err(Error::Server(ErrorCode::ThrottledOp)),
+            result: Err(ErrorKind::Server(ErrorCode::ThrottledOp).into()),
             returns_after_secs: 0,
             write_visible: false,
             ephemeral_visible: true,
@@ -86,7 +86,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             // All packets are dropped for four session timeouts. The client gives up the silent
             // connection after two thirds of a timeout.
             fault: "isolated",
-            result: Err(Error::Lost),
+            result: Err(ErrorKind::Lost.into()),
             returns_after_secs: 6,
             write_visible: false,
             ephemeral_visible: false,
@@ -95,7 +95,7 @@ fn write_outcome_and_recovery_time_per_fault() {
         Case {
             // The same, but only after the server has applied the write.
             fault: "isolated-after",
-            result: Err(Error::Lost),
+            result: Err(ErrorKind::Lost.into()),
             returns_after_secs: 6,
             write_visible: true,
             ephemeral_visible: false,
@@ -123,7 +123,7 @@ fn write_outcome_and_recovery_time_per_fault() {
             // The connection is cut. The write is applied only when the client next syncs or
             // writes, or after 3 s. The read comes before that.
             fault: "late-commit",
-            result: Err(Error::Lost),
+            result: Err(ErrorKind::Lost.into()),
             returns_after_secs: 0,
             write_visible: false,
             ephemeral_visible: true,
@@ -132,7 +132,7 @@ fn write_outcome_and_recovery_time_per_fault() {
         Case {
             // The session expires, but its ephemeral nodes stay for another session timeout.
             fault: "leftover",
-            result: Err(Error::Lost),
+            result: Err(ErrorKind::Lost.into()),
             returns_after_secs: 0,
             write_visible: false,
             ephemeral_visible: true,
@@ -184,10 +184,10 @@ fn a_session_expires_after_its_timeout_and_not_before() {
             // watch event is `e1`, and the 5 s sleep below contains the idle period `i1`.
             let watching = client.clone();
             tokio::spawn(async move {
-                let (_, mut watcher) = watching.exists("/news").watch().await.ok()?;
+                let (_, watcher) = watching.exists("/news").watch().await.ok()?;
                 watcher.changed().await.ok()
             });
-            let (_, mut deletion_watcher) = other.exists("/mine").watch().await?;
+            let (_, deletion_watcher) = other.exists("/mine").watch().await?;
             let start = Instant::now();
             sleep_secs(5).await;
             other.create("/news", b"").await?;
@@ -206,7 +206,7 @@ fn a_slow_event_causes_no_disconnect() {
     run_only("c2e1-slow", async |cluster: Cluster| {
         let writer = cluster.reliable().connect().await?;
         let client = cluster.connect().await?;
-        let (_, mut watcher) = client.exists("/news").watch().await?;
+        let (_, watcher) = client.exists("/news").watch().await?;
         // Send the event between two heartbeats, when the connection has already been silent for a
         // while. The fault must shorten its delay by that time, or the client would disconnect.
         sleep_secs(103).await;
@@ -239,7 +239,7 @@ fn a_slow_request_is_lost_with_its_connection() {
 
         news?;
         sleep_secs(60).await;
-        assert_eq!(slow.err(), Some(Error::Lost));
+        assert_eq!(slow.err(), Some(ErrorKind::Lost.into()));
         assert_eq!(cluster.get("/slow"), None);
         Ok(())
     });
@@ -284,7 +284,7 @@ fn a_lagging_server_fires_watches_when_it_catches_up() {
             let start = Instant::now();
             // The lag begins at this read, request 2 of `client`. Until the server catches up,
             // `client` sees neither the write of "2" nor the creation of `/b`.
-            let (data, _, mut watcher_of_a) = client.get_data("/a").watch().await?;
+            let (data, _, watcher_of_a) = client.get_data("/a").watch().await?;
             assert_eq!(data, "1");
             writer.create("/b", b"").await?;
             assert_eq!(client.exists("/b").await?, None);
@@ -295,11 +295,11 @@ fn a_lagging_server_fires_watches_when_it_catches_up() {
             }
 
             assert_eq!(watcher_of_a.changed().await?.kind, WatchedEventKind::NodeDataChanged);
-            assert_eq!(watcher_of_b.changed().await?.kind, WatchedEventKind::NodeCreated);
+            assert_eq!(watcher_of_b.recv().await?.kind, WatchedEventKind::NodeCreated);
             assert_eq!(client.get_data("/a").await?.0, "2");
             assert_eq!(start.elapsed().as_secs(), seconds);
             writer.delete("/b").await?;
-            assert_eq!(watcher_of_b.changed().await?.kind, WatchedEventKind::NodeDeleted);
+            assert_eq!(watcher_of_b.recv().await?.kind, WatchedEventKind::NodeDeleted);
             Ok(())
         });
     }
@@ -312,7 +312,7 @@ fn a_client_reads_its_own_writes_and_notified_changes_under_any_fault() {
         let client = cluster.connect().await?;
         assert!(retry_on_fault(|| client.exists("/old")).await?.is_some());
         retry_on_fault(|| client.set_data("/old", b"mine")).await?;
-        let (_, mut watcher) = retry_on_fault(|| client.exists("/news").watch()).await?;
+        let (_, watcher) = retry_on_fault(|| client.exists("/news").watch()).await?;
         writer.create("/news", b"").await?;
         // The watch fails if the fault ends the session. A stale read of `/news` is then allowed.
         let was_notified = watcher.changed().await.is_ok();

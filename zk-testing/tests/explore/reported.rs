@@ -15,7 +15,7 @@ use std::{
 use tokio::time::{Instant, timeout};
 use zk_testing::tokio::{Cluster, Fault};
 use zk_tokio::{
-    Client, Error, ErrorCode, State,
+    Client, Error, ErrorCode, ErrorKind, State,
     recipes::{KeptNode, Lock},
 };
 
@@ -170,7 +170,7 @@ async fn reads_each_child(cluster: Cluster, version: Version) -> TestResult {
     for name in retry_on_fault(|| client.get_children("/web")).await?.0.iter() {
         let path = format!("/web/{name}");
         match retry_on_fault(|| client.get_data(&path)).await {
-            Err(Error::Server(ErrorCode::NoNode)) if version == Corrected => {}
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode) && version == Corrected => {}
             read => _ = read?,
         }
     }

@@ -97,7 +97,7 @@ fn an_error_is_a_failure() {
     let report = failure_report(async |cluster: Cluster| cluster.connect().await?.create("/a", b"").await);
 
     assert!(report.contains("not applied, connection cut\n"));
-    assert!(report.contains("  the test returned an error: connection lost before the reply"));
+    assert!(report.contains(r#"  the test returned an error: create "/a": connection lost before the reply"#));
     // The failed call might be mere test setup, so the report suggests a client without faults.
     assert!(report.contains("cluster.reliable().connect()"));
 }
@@ -111,7 +111,10 @@ fn a_panic_in_a_task_that_is_not_awaited_is_a_failure() {
     });
     let on_a_thread = failure_report(async |_| _ = tokio::task::spawn_blocking(|| panic!("blocking")).await);
 
-    assert!(in_a_task.contains("c1r1-cut") && in_a_task.contains("a spawned task panicked: creating: connection lost"));
+    assert!(
+        in_a_task.contains("c1r1-cut")
+            && in_a_task.contains(r#"a spawned task panicked: creating: create "/a": connection lost"#)
+    );
     assert!(on_a_thread.contains("panicked: blocking"));
 }
 

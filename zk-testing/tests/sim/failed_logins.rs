@@ -1,13 +1,14 @@
 //! A client whose SASL logins keep failing may lose a session that it could reach. The check `saved`
 //! must allow that.
 
+use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::Duration;
 
 use bytes::Bytes;
 use zk_proto::{
-    Acl, CreateMode, Server,
+    Acl, CreateMode, Server, State,
     client::{Builder, Client},
     sasl::{Factory, Mechanism, SaslFailure, Step},
 };
@@ -67,6 +68,42 @@ impl Application for Owners {
     }
 }
 
+/// [`Mixed`], but each client has an `ExpiringTicket`, and makes no call before its first
+/// disconnect. So it sends none of its creates until its logins succeed again.
+struct LateMixed;
+
+impl Workload for LateMixed {
+    fn name(&self) -> &'static str {
+        "late-mixed"
+    }
+
+    fn begin(&self, rng: Rng) -> Box<dyn Application> {
+        Box::new(StartsDisconnected(Rc::new(RefCell::new(Mixed.begin(rng)))))
+    }
+}
+
+struct StartsDisconnected(Rc<RefCell<Box<dyn Application>>>);
+
+impl Application for StartsDisconnected {
+    fn configure(&mut self, process: &Process, builder: Builder) -> Builder {
+        Owners.configure(process, builder)
+    }
+
+    fn start(&mut self, process: Process, client: Client) {
+        let application = self.0.clone();
+        let waiting = process.clone();
+        let mut states = client.states();
+        let suspended = async move { while !matches!(states.next().await, Some(State::Suspended { .. }) | None) {} };
+        process.spawn(async move {
+            tokio::select! {
+                biased;
+                () = waiting.reached(sim::Phase::Leaving) => {}
+                () = suspended => application.borrow_mut().start(waiting.clone(), client),
+            }
+        });
+    }
+}
+
 #[test]
 fn a_client_may_let_its_session_expire_after_its_logins_have_kept_failing() {
     let mut config = Config::default();
@@ -75,13 +112,6 @@ fn a_client_may_let_its_session_expire_after_its_logins_have_kept_failing() {
     let runs = (0..10).map(|seed| sim::run(seed, &config, &Owners).unwrap_or_else(|failure| panic!("{failure}")));
 
     assert!(runs.map(|report| report.coverage.get("exception", EXCEPTION)).sum::<u64>() > 0);
-}
-
-/// Runs a seed in which a mechanism fails many times in a row by chance, and checks that the run needs
-/// `exception`.
-fn assert_mixed_run_needs(exception: &str, config: &Config) {
-    let report = sim::run(60_875_965_554, config, &Mixed).unwrap_or_else(|failure| panic!("{failure}"));
-    assert_eq!(report.coverage.get("exception", exception), 1, "the seed no longer causes this case");
 }
 
 #[test]
@@ -94,11 +124,9 @@ fn a_failed_login_does_not_oblige_a_client_to_dial_fast_again() {
 #[test]
 fn an_ephemeral_create_that_was_never_sent_lets_a_client_stay_away_too() {
     let mut config = Config::default();
-    config.servers = 1..=1;
-    config.trouble = Duration::from_millis(24_501);
-    config.fault_limit = Some(6);
-    let faults = [Fault::Reset, Fault::BlackHole, Fault::NoAddress, Fault::Crash, Fault::Skew];
-    config.faults = faults.into_iter().fold(Faults::NONE, Faults::with);
+    config.faults = Faults::NONE.with(Fault::Cut);
 
-    assert_mixed_run_needs(EXCEPTION, &config);
+    let runs = (0..30).map(|seed| sim::run(seed, &config, &LateMixed).unwrap_or_else(|failure| panic!("{failure}")));
+
+    assert!(runs.map(|report| report.coverage.get("exception", EXCEPTION)).sum::<u64>() > 0);
 }

@@ -15,7 +15,7 @@ pub(crate) async fn run(adapter: &str, server: &str) -> Outcome {
     let session = client.session();
     let guard = Lock::new(&client, "/lock")?.acquire().await?;
     let contender = Lock::new(&direct, "/lock")?;
-    let (_, _, mut watcher) = client.get_data(&path).watch().await?;
+    let (_, _, watcher) = client.get_data(&path).watch().await?;
     proxy.cut();
     direct.set_data(&path, b"changed").await?;
     assert_eq!(watcher.changed().await?.kind, WatchedEventKind::NodeDataChanged);
@@ -24,9 +24,9 @@ pub(crate) async fn run(adapter: &str, server: &str) -> Outcome {
 
     guard.release().await?;
     assert!(contender.acquire_now().or_none().await?.is_some());
-    client.close().await;
+    client.close().await?;
     assert!(direct.exists(&path).await?.is_none());
-    direct.close().await;
+    direct.close().await?;
     Ok(())
 }
 

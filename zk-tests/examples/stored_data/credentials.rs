@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use zk_blocking::{
-    Acl, AuthInfo, ConnectString, CreateMode, Error, ErrorCode, SessionId, SessionTicket, Stat, Zxid, acl::Perms,
+    Acl, AuthInfo, ConnectString, CreateMode, ErrorCode, ErrorKind, SessionId, SessionTicket, Stat, Zxid, acl::Perms,
     recipes::FencingToken,
 };
 
@@ -24,7 +24,7 @@ fn auth_info(process: &Process) {
     };
     let write = async { Ok(log_in().await?.create("/auth-info", b"private").acl(&[Acl::creator(Perms::ALL)]).await?) };
     process.case("/auth-info", write, async {
-        assert_eq!(process.client.get_data("/auth-info").await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(process.client.get_data("/auth-info").await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
         assert_eq!(log_in().await?.get_data("/auth-info").await?.0, "private");
         Ok(())
     });
@@ -47,7 +47,7 @@ fn session_ticket(process: &Process) {
         let client = zk_blocking::builder(&process.server)?.resume(ticket).connect().await?;
         assert_eq!(client.session(), Some(session));
         assert!(client.exists("/ephemeral").await?.is_some());
-        client.close().await;
+        client.close().await?;
         process.client.sync("/").await?;
         assert_eq!(process.client.exists("/ephemeral").await?, None);
         Ok(())

@@ -35,11 +35,11 @@ pub(crate) fn cases(process: &Process) -> Fallible {
 
 fn value<C: ValueCodec<Value: PartialEq> + Clone>(process: &Process, path: &str, codec: C, value: &C::Value) {
     let new = || SharedValue::new(&process.client, path, codec.clone());
-    process.case(path, async { Ok(new()?.set(value).await?.into_result()?) }, async {
+    process.case(path, async { Ok(new()?.set(value).await?) }, async {
         let shared = new()?;
         let view = shared.ready().await?;
         assert!(view.value() == Some(value), "another value, or {:?}", view.rejected());
-        shared.compare_and_set(&view, value).await?.into_result()?;
+        shared.compare_and_set(&view, value).await?;
         Ok(())
     });
 }
@@ -49,15 +49,16 @@ fn map(process: &Process) {
     let write = async {
         let map = SharedMap::new(&process.client, "/map", Utf8)?;
         for (key, value) in entries {
-            map.set(key, &value.into()).await?.into_result()?;
+            map.set(key, &value.into()).await?;
         }
         Ok(())
     };
     process.case("/map", write, async {
         let map = SharedMap::new(&process.client, "/map", Utf8)?;
         let view = map.ready().await?;
-        assert_eq!(view.iter().map(|(key, value)| (key, value.as_str())).collect::<Vec<_>>(), entries);
-        map.compare_and_set(&view, "db/host", &"db2".into()).await?.into_result()?;
+        let found = view.iter().map(|(key, value)| Ok((key, value?.as_str())));
+        assert_eq!(found.collect::<Fallible<Vec<_>>>()?, entries);
+        map.compare_and_set(&view, "db/host", &"db2".into()).await?;
         Ok(())
     });
 }
@@ -71,8 +72,8 @@ fn releases<C: ReleaseCodec<Value: PartialEq>>(
 ) -> Fallible {
     let releases = ConfigReleases::new(&process.client, path, codec)?.batch(2).keep(2);
     let write = async {
-        releases.publish(first).await?.into_result()?;
-        Ok(releases.publish(second).await?.into_result()?)
+        releases.publish(first).await?;
+        Ok(releases.publish(second).await?)
     };
     process.case(path, write, async {
         let names = releases.list().await?;
@@ -81,10 +82,10 @@ fn releases<C: ReleaseCodec<Value: PartialEq>>(
         let view = followed.ready().await?;
         assert!(view.value() == Some(second), "another value, or {:?}", view.rejected());
         assert_eq!(view.name(), Some(names[1].as_str()));
-        releases.switch_after(&view, &names[0]).await?.into_result()?;
+        releases.switch_after(&view, &names[0]).await?;
         let view = releases.follow()?.ready().await?;
         assert!(view.value() == Some(first), "another value, or {:?}", view.rejected());
-        let name = releases.publish_after(&view, third).await?.into_result()?;
+        let name = releases.publish_after(&view, third).await?;
         assert!(name.starts_with("0000000003-"), "{name}");
         releases.clone().keep(1).prune().await?;
         assert_eq!(releases.list().await?, [name]);
@@ -94,8 +95,8 @@ fn releases<C: ReleaseCodec<Value: PartialEq>>(
 }
 
 fn number(process: &Process, number: &AtomicNumber) {
-    process.case(number.path(), async { Ok(number.add(-70_000).await?.into_result()?) }, async {
-        assert_eq!(number.add(1).await?.into_result()?.after, -69_999);
+    process.case(number.path(), async { Ok(number.add(-70_000).await?) }, async {
+        assert_eq!(number.add(1).await?.after, -69_999);
         Ok(())
     });
 }
@@ -121,13 +122,13 @@ fn updates(process: &Process) -> Fallible {
     let appended = |old: Option<&[u8]>| [old.unwrap_or_default(), process.role.as_bytes(), b" "].concat();
     let append = async || -> Fallible {
         let change = |found: Option<&Found>| Change::set(appended(found.map(|found| &found.data[..])));
-        update(client, "/updated", change).await?.into_result()?;
-        exactly_once.run(change).await?.into_result()?;
-        let outcome = transact(client, RetryPolicy::default(), async |transaction| {
+        update(client, "/updated", change).await?;
+        exactly_once.run(change).await?;
+        let appending = transact(client, RetryPolicy::default(), async |transaction| {
             let old = transaction.read("/updated").await?;
             transaction.write("/updated", appended(old.as_deref()))
         });
-        Ok(outcome.await?.into_result()?)
+        Ok(appending.await?)
     };
     process.case("/updated", append(), async {
         append().await?;

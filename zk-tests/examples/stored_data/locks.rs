@@ -1,9 +1,11 @@
 //! Locks, semaphores, leases and barriers. The reader waits for the writer, and then takes over.
-#![allow(deprecated, reason = "the last release, with which this is also built, has only the old names")]
 
-use zk_blocking::recipes::{
-    Barrier, Count, DoubleBarrier, DoubleBarrierLayout, Leased, Lock, LockLayout, Maximum, MultiLock, MultiTimeLease,
-    RwLock, RwLockLayout, Semaphore, SemaphoreError, SemaphoreLayout, SharedCount, TimeLease,
+use zk_blocking::{
+    ErrorKind,
+    recipes::{
+        Barrier, Count, DoubleBarrier, DoubleBarrierLayout, Lock, LockLayout, Maximum, MultiLock, MultiTimeLease,
+        RwLock, RwLockLayout, Semaphore, SemaphoreLayout, SharedCount, TimeLease,
+    },
 };
 
 use crate::{Fallible, HOUR, Process, noon};
@@ -33,9 +35,9 @@ pub(crate) fn cases(process: &Process) -> Fallible {
 }
 
 fn lock(process: &Process, lock: Lock) {
-    let lock = lock.text(&process.role);
+    let lock = lock.data(&process.role);
     process.case(lock.path(), async { Ok(lock.acquire().await?) }, async {
-        assert!(lock.try_acquire().await?.is_none());
+        assert!(lock.acquire_now().or_none().await?.is_none());
         let holder = lock.participants().await?.remove(0);
         assert_eq!(holder.id(), "writer");
         process.release_writer();
@@ -48,7 +50,7 @@ fn multi_lock(process: &Process, layout: LockLayout) -> Fallible {
     let path = format!("/multi-lock-{layout:?}");
     let lock = MultiLock::new(&process.client, [format!("{path}/a"), format!("{path}/b")])?.layout(layout);
     process.case(&path, async { Ok(lock.acquire().await?) }, async {
-        assert!(lock.try_acquire().await?.is_none());
+        assert!(lock.acquire_now().or_none().await?.is_none());
         process.release_writer();
         Ok(lock.acquire().await?.release().await?)
     });
@@ -66,12 +68,12 @@ fn rw_lock(process: &Process, layout: RwLockLayout) -> Fallible {
             })
         };
         process.case(lock.path(), write, async {
-            let shared = lock.try_read().await?;
+            let shared = lock.read_now().or_none().await?;
             assert_eq!(shared.is_some(), held != "write");
             if let Some(guard) = shared {
                 guard.release().await?;
             }
-            assert!(lock.try_write().await?.is_none());
+            assert!(lock.write_now().or_none().await?.is_none());
             process.release_writer();
             Ok(lock.write().await?.release().await?)
         });
@@ -83,8 +85,8 @@ fn rw_lock(process: &Process, layout: RwLockLayout) -> Fallible {
 fn semaphore(process: &Process, semaphore: &Semaphore) {
     process.case(semaphore.path(), async { Ok(semaphore.acquire_many(2).await?) }, async {
         assert_eq!(semaphore.leases().await?.len(), 2);
-        let _last = semaphore.try_acquire().await?.ok_or("no lease is left")?;
-        assert!(semaphore.try_acquire().await?.is_none());
+        let _last = semaphore.acquire_now().or_none().await?.ok_or("no lease is left")?;
+        assert!(semaphore.acquire_now().or_none().await?.is_none());
         process.release_writer();
         assert_eq!(semaphore.acquire_many(2).await?.len(), 2);
         Ok(())
@@ -95,19 +97,19 @@ fn semaphore_maximums(process: &Process) -> Fallible {
     let client = &process.client;
     let kazoo = |max: u32| Semaphore::new(client, "/kazoo-maximum", max).map(|new| new.layout(SemaphoreLayout::Kazoo));
     process.case("/kazoo-maximum", async { Ok(kazoo(12)?.acquire().await?) }, async {
-        let refused = kazoo(13)?.try_acquire().await;
-        assert!(matches!(refused, Err(SemaphoreError::OtherMaximum { stored: 12, .. })), "{refused:?}");
+        let refused = kazoo(13)?.acquire_now().await.err();
+        assert_eq!(refused, Some(ErrorKind::OtherMaximum { stored: 12, max: 13 }.into()));
         Ok(())
     });
 
     let semaphore = Semaphore::new(client, "/semaphore-with-count", Maximum::Node("/maximum".into()))?;
     let write = async {
-        SharedCount::new(client, "/maximum", Count)?.set(&2).await?.into_result()?;
+        SharedCount::new(client, "/maximum", Count)?.set(&2).await?;
         Ok(semaphore.acquire().await?)
     };
     process.case(semaphore.path(), write, async {
-        let _last = semaphore.try_acquire().await?.ok_or("no lease is left")?;
-        assert!(semaphore.try_acquire().await?.is_none());
+        let _last = semaphore.acquire_now().or_none().await?.ok_or("no lease is left")?;
+        assert!(semaphore.acquire_now().or_none().await?.is_none());
         Ok(())
     });
     Ok(())
@@ -115,18 +117,17 @@ fn semaphore_maximums(process: &Process) -> Fallible {
 
 fn time_leases(process: &Process) -> Fallible {
     let lease_at = |now| TimeLease::new(&process.client, "/time-lease", &process.role, move || now);
-    process.case("/time-lease", async { Ok(lease_at(noon())?.try_obtain(HOUR).await?) }, async {
-        let Leased::Held { holder, until, .. } = lease_at(noon())?.try_obtain(HOUR).await? else {
-            return Err("the lease is not held".into());
-        };
-        assert_eq!((holder.as_str(), until), ("writer", noon() + HOUR));
-        assert!(matches!(lease_at(noon() + 2 * HOUR)?.try_obtain(HOUR).await?, Leased::Obtained { .. }));
+    process.case("/time-lease", async { Ok(lease_at(noon())?.obtain_now(HOUR).await?) }, async {
+        let refused = lease_at(noon())?.obtain_now(HOUR).await.err().ok_or("the lease is not held")?;
+        let ErrorKind::NotAcquired { holder, until, .. } = refused.kind() else { return Err(refused.into()) };
+        assert_eq!((holder.as_deref(), *until), (Some("writer"), Some(noon() + HOUR)));
+        lease_at(noon() + 2 * HOUR)?.obtain_now(HOUR).await?;
         Ok(())
     });
 
     let leases = MultiTimeLease::new(&process.client, "/multi-time-lease", 2, &process.role, noon)?;
-    process.case("/multi-time-lease", async { Ok(leases.try_obtain(HOUR).await?) }, async {
-        assert_eq!(leases.try_obtain(HOUR).await?, Some((1, noon() + HOUR)));
+    process.case("/multi-time-lease", async { Ok(leases.obtain_now(HOUR).await?) }, async {
+        assert_eq!(leases.obtain_now(HOUR).await?, (1, noon() + HOUR));
         Ok(())
     });
     Ok(())

@@ -80,7 +80,7 @@ impl Process {
 /// Waits for one side of a case. A failed assertion becomes an error, so that later cases still run.
 fn finish<T>(side: impl Future<Output = Fallible<T>>) -> Fallible<T> {
     match panic::catch_unwind(AssertUnwindSafe(|| side.wait_timeout(CASE_LIMIT))) {
-        Ok(result) => result?,
+        Ok(result) => result,
         Err(_) => Err("see the panic above".into()),
     }
 }
@@ -108,7 +108,7 @@ fn main() -> Fallible<ExitCode> {
     for family in [locks::cases, membership::cases, queues::cases, data::cases, credentials::cases] {
         family(&process)?;
     }
-    process.client.close().wait();
+    process.client.close().wait()?;
     if role != "writer" {
         eprintln!("stored data: {} cases passed, {} failed", process.passed.get(), process.failed.get());
     }

@@ -34,18 +34,18 @@ pub(crate) fn cases(process: &Process) -> Fallible {
 }
 
 fn election(process: &Process, latch: LeaderLatch, observer: &LeaderObserver) {
-    let latch = latch.text(&process.role);
+    let latch = latch.data(&process.role);
     let epoch_path = format!("{}-epoch", latch.path());
     let write = async {
         let candidate = latch.campaign();
-        let term = candidate.gained().await?;
+        let term = candidate.gained().await?.clone();
         candidate.epoch(&term, &epoch_path).await?;
         candidate.proclaim(&term, b"proclaimed").await?;
         Ok(candidate)
     };
     process.case(latch.path(), write, async {
         let observed = observer.observe().changed(&Observed::Unknown).await;
-        assert_eq!(observed.leader().ok_or("no leader")?.id(), "proclaimed");
+        assert_eq!(observed.leader()?.ok_or("no leader")?.id(), "proclaimed");
         let candidate = latch.campaign();
         while latch.participants().await?.iter().all(|participant| participant.id() != "reader") {
             process.client.sleep(POLL_INTERVAL).await?;
@@ -53,14 +53,15 @@ fn election(process: &Process, latch: LeaderLatch, observer: &LeaderObserver) {
         assert_eq!(latch.participants().await?[0].id(), "proclaimed");
         assert!(!candidate.is_leading());
         process.release_writer();
-        assert_eq!(candidate.epoch(&candidate.gained().await?, &epoch_path).await?, 2);
+        let term = candidate.gained().await?;
+        assert_eq!(candidate.epoch(&term, &epoch_path).await?, 2);
         Ok(())
     });
 }
 
 fn ephemeral_node(process: &Process) {
     let path = "/kept-ephemeral";
-    let keep = || KeptNode::new(&process.client, path).map(|node| node.text(&process.role).keep());
+    let keep = || KeptNode::new(&process.client, path).map(|node| node.data(&process.role).keep());
     let write = async {
         let kept = keep()?;
         kept.established().await?;
@@ -94,12 +95,10 @@ fn sequential_node(process: &Process, parent: &str, configure: fn(KeptNode) -> K
 
 /// The reader takes over the node that the writer has left behind.
 fn lasting_node(process: &Process, path: &str, mode: KeptMode) {
-    let keep = || KeptNode::new(&process.client, path).map(|node| node.mode(mode).text(&process.role).keep());
+    let keep = || KeptNode::new(&process.client, path).map(|node| node.mode(mode).data(&process.role).keep());
     let write = async {
-        let kept = keep()?;
-        kept.established().await?;
-        kept.leave();
-        Ok(())
+        let kept = keep()?.await?;
+        Ok(kept.detach().await?)
     };
     process.case(path, write, async {
         let (data, before) = process.client.get_data(path).await?;
@@ -127,7 +126,7 @@ fn group(process: &Process, layout: GroupLayout) -> Fallible {
         assert_eq!(view.len(), 2);
         let writer = view.by_id("writer").next().ok_or("the writer is no member")?;
         // In a party, the node's data is the id.
-        assert_eq!(writer.payload, if layout == GroupLayout::KazooParty { "" } else { "payload" });
+        assert_eq!(writer.payload()?, if layout == GroupLayout::KazooParty { "" } else { "payload" });
         Ok(())
     });
     Ok(())
@@ -183,7 +182,8 @@ fn service(process: &Process, path: &str, kind: ServiceType, configure: fn(Disco
     process.case(path, write, async {
         assert_eq!(discovery.services().await?, ["db"]);
         let view = discovery.directory("db")?.synced().await?;
-        assert_eq!(view.iter().map(|found| &found.instance).collect::<Vec<_>>(), [&instance]);
+        let found = view.iter().map(|found| Ok(&found?.instance));
+        assert_eq!(found.collect::<Fallible<Vec<_>>>()?, [&instance]);
         Ok(())
     });
     Ok(())

@@ -41,12 +41,12 @@ fn text(item: &Item) -> String {
 fn queue(process: &Process, queue: &Queue) {
     let write = async {
         for data in ["taken", "first", "second"] {
-            queue.put(data.as_bytes()).await?.into_result()?;
+            queue.put(data.as_bytes()).await?;
         }
         Ok(queue.take().await?)
     };
     process.case(queue.path(), write, async {
-        queue.put(b"third").await?.into_result()?;
+        queue.put(b"third").await?;
         assert_eq!(queue.len().await?, 3);
         for data in ["first", "second", "third"] {
             assert_eq!(text(&queue.take().await?.into_item()), data);
@@ -58,11 +58,11 @@ fn queue(process: &Process, queue: &Queue) {
 fn priority_queue(process: &Process, layout: PriorityLayout, [urgent, normal, minor]: [i32; 3]) -> Fallible {
     let queue = PriorityQueue::new(&process.client, &format!("/priority-queue-{layout:?}"))?.layout(layout);
     let write = async {
-        queue.put(minor, b"minor").await?.into_result()?;
-        Ok(queue.put(urgent, b"urgent").await?.into_result()?)
+        queue.put(minor, b"minor").await?;
+        Ok(queue.put(urgent, b"urgent").await?)
     };
     process.case(queue.path(), write, async {
-        queue.put(normal, b"normal").await?.into_result()?;
+        queue.put(normal, b"normal").await?;
         for (priority, data) in [(urgent, "urgent"), (normal, "normal"), (minor, "minor")] {
             let item = queue.try_take().await?.ok_or("an item is missing")?.into_item();
             assert_eq!((item.priority(), text(&item).as_str()), (Some(priority), data));
@@ -75,8 +75,8 @@ fn priority_queue(process: &Process, layout: PriorityLayout, [urgent, normal, mi
 fn delay_queue(process: &Process) {
     let queue_at = |now| DelayQueue::new(&process.client, "/delay-queue", move || now);
     let write = async {
-        queue_at(noon())?.put(noon() + 2 * HOUR, b"later").await?.into_result()?;
-        Ok(queue_at(noon())?.put(noon() + HOUR, b"sooner").await?.into_result()?)
+        queue_at(noon())?.put(noon() + 2 * HOUR, b"later").await?;
+        Ok(queue_at(noon())?.put(noon() + HOUR, b"sooner").await?)
     };
     process.case("/delay-queue", write, async {
         for (due, data) in [(noon() + HOUR, "sooner"), (noon() + 2 * HOUR, "later")] {
@@ -89,24 +89,24 @@ fn delay_queue(process: &Process) {
 
 fn work_queue(process: &Process, queue: &WorkQueue, free_items: &[&str]) {
     let put_and_take = async |data: &str| -> Fallible<_> {
-        queue.put(data.as_bytes()).await?.into_result()?;
+        queue.put(data.as_bytes()).await?;
         Ok(queue.take().await?)
     };
     let write = async {
-        put_and_take("dead").await?.divert().await?.into_result()?;
+        put_and_take("dead").await?.divert().await?;
         put_and_take("delayed").await?.nack_after(HOUR).await?;
         let claimed = put_and_take("claimed").await?;
         put_and_take("tried").await?.nack().await?;
-        queue.put_with_priority(500, b"minor").await?.into_result()?;
-        queue.put_all(&[b"a", b"b"]).await?.into_result()?;
+        queue.put_with_priority(500, b"minor").await?;
+        queue.put_all(&[b"a", b"b"]).await?;
         Ok(claimed)
     };
     process.case(queue.path(), write, async {
-        queue.put(b"last").await?.into_result()?;
+        queue.put(b"last").await?;
         let mut taken = Vec::new();
         while let Some(delivery) = queue.try_take().await? {
             taken.push(format!("{} #{}", text(delivery.item()), delivery.count().ok_or("no count")?));
-            delivery.ack().await?.into_result()?;
+            delivery.ack().await?;
         }
         assert_eq!(taken, free_items);
         assert_eq!(text(queue.dead_letters().try_take().await?.ok_or("no dead letter")?.item()), "dead");
@@ -121,9 +121,9 @@ fn id_queue(process: &Process) -> Fallible {
     let queue = IdQueue::new(&process.client, "/id-queue")?;
     let write = async {
         for id in ["dead", "claimed", "orders/7", "free"] {
-            queue.put(id, b"data").await?.into_result()?;
+            queue.put(id, b"data").await?;
         }
-        queue.take().await?.divert().await?.into_result()?;
+        queue.take().await?.divert().await?;
         Ok(queue.take().await?)
     };
     process.case(queue.path(), write, async {

@@ -82,8 +82,8 @@ impl Admin {
 
     /// Returns the names of a node's current children, or none if the node does not exist.
     fn child_names(&self, path: &str) -> io::Result<BTreeSet<String>> {
-        self.client.quorum_sync().resend().wait().map_err(io::Error::other)?;
-        match self.client.get_children(path).resend().wait() {
+        self.client.quorum_sync().wait().map_err(io::Error::other)?;
+        match self.client.get_children(path).wait() {
             Ok((names, _)) => Ok(names.iter().map(|name| name.to_string()).collect()),
             Err(error) if error.code() == Some(ErrorCode::NoNode) => Ok(BTreeSet::new()),
             Err(error) => Err(io::Error::other(format!("{path}: {error}"))),
@@ -93,7 +93,7 @@ impl Admin {
     /// Adds each node of a tree to `nodes`, with its version, its zxids and the id of the operation
     /// that wrote its data.
     fn read_tree(&self, path: &str, nodes: &mut BTreeMap<String, NodeRevision>) -> io::Result<()> {
-        let (data, stat) = self.client.get_data(path).resend().wait().map_err(io::Error::other)?;
+        let (data, stat) = self.client.get_data(path).wait().map_err(io::Error::other)?;
         nodes.insert(path.to_owned(), NodeRevision::new(&stat, writer_of(&data)));
         for name in self.child_names(path)? {
             self.read_tree(&format!("{path}/{name}"), nodes)?;

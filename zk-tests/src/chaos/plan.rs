@@ -91,9 +91,8 @@ impl Plan {
             "--trouble" => return Err("expected servers, clients, or all".to_owned()),
             "--timeout" => self.session_timeout = Duration::from_secs_f64(parse_in_range(value, 2.0, 60.0)?),
             "--out" => self.out = PathBuf::from(value),
-            // `--mistake` is the former name.
-            "--injected-bug" | "--mistake" if cfg!(zk_broken) => self.mistake = Some(value.to_owned()),
-            "--injected-bug" | "--mistake" => {
+            "--injected-bug" if cfg!(zk_broken) => self.mistake = Some(value.to_owned()),
+            "--injected-bug" => {
                 return Err("the client has no injected bugs: build it by .ci/with-injected-bugs".to_owned());
             }
             _ => return Err("there is no such flag".to_owned()),

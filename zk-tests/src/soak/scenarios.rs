@@ -137,7 +137,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
         persistent.truncate(self.rng.below(persistent.len()));
         client.set_data(&node, b"1").await?;
         if let Some(watcher) = persistent.first_mut() {
-            watcher.next().await;
+            watcher.changed().await?;
         }
         Ok(())
     }
@@ -184,7 +184,7 @@ impl<R: Runtime + Clone> Task<'_, R> {
     async fn cut(&mut self) -> Result<(), Error> {
         let client = self.builder(&self.context.proxy.connect_string()).connect().await?;
         let _watcher = client.add_watch("/", AddWatchMode::Persistent).await?;
-        let reads: Vec<_> = (0..50).map(|_| client.get_children("/").resend().send()).collect();
+        let reads: Vec<_> = (0..50).map(|_| client.get_children("/").send()).collect();
         self.context.proxy.cut();
         if self.rng.once_in(2) {
             for read in reads {

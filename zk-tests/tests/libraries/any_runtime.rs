@@ -6,14 +6,13 @@ use std::{
 };
 
 use zk_blocking::Wait;
-use zk_proto::{Client, Error, ErrorCode, Stat, State};
+use zk_proto::{Client, Error, ErrorCode, ErrorKind, Stat, State};
 use zk_testing::TestServer;
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// Compiles only if `?` converts the `CallError` of `detailed` to a plain `Error`.
 async fn stat(client: &Client, path: &str) -> Result<Stat, Error> {
-    Ok(client.get_data(path).detailed().await?.1)
+    Ok(client.get_data(path).await?.1)
 }
 
 async fn library(client: Client) -> Result<(), Error> {
@@ -21,10 +20,10 @@ async fn library(client: Client) -> Result<(), Error> {
 
     assert!(matches!(client.state(), State::Connected { .. }));
     // `timeout` accepts a call as well as an ordinary future, whose type the caller may spell out.
-    assert_eq!(client.timeout(LIMIT, client.get_data(&path)).await??.0, "abc");
-    assert_eq!(client.timeout::<Ready<u8>>(LIMIT, ready(7)).await?, 7);
+    assert_eq!(client.timeout(LIMIT, client.get_data(&path)).await?.0, "abc");
+    assert_eq!(client.timeout::<_, _, Ready<Result<u8, Error>>>(LIMIT, ready(Ok(7))).await?, 7);
     assert_eq!(stat(&client, &path).await?.data_length, 3);
-    assert_eq!(stat(&client, "/missing").await, Err(Error::Server(ErrorCode::NoNode)));
+    assert_eq!(stat(&client, "/missing").await, Err(ErrorKind::Server(ErrorCode::NoNode).into()));
     Ok(())
 }
 

@@ -223,7 +223,7 @@ fn a_tls_server_is_dialled_if_the_machine_or_the_loop_has_tls() {
     let servers = format!("tls://{address}");
     let (_client, driver) = Builder::new(&servers).unwrap().build([7; 32]);
 
-    let with_tls_in_machine = dial(Dialer::new(), driver);
+    let with_tls_in_machine = dial(Dialer::new(), driver.with_clock(|| Instant::ORIGIN));
     let with_tls_in_loop = dial(Dialer::new().own_tls(), session(&servers));
 
     for stream in [with_tls_in_machine, with_tls_in_loop] {

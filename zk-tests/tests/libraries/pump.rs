@@ -185,7 +185,8 @@ fn a_kept_value_does_not_pin_the_large_reply_before_it() {
     const ROUNDS: usize = 15;
     let server = VirtualServer::new();
     create_large_and_small_node(&server);
-    let (client, mut driver) = zk_proto::client::Builder::new("zk1").unwrap().build([8; 32]);
+    let (client, driver) = zk_proto::client::Builder::new("zk1").unwrap().build([8; 32]);
+    let mut driver = driver.with_clock(server.clock());
     let mut pump = Pump::default();
     let mut kept = Vec::new();
     for _ in 0..ROUNDS {
@@ -234,6 +235,9 @@ fn a_pump_calls_an_overridden_poll_action() {
     /// would see `Offline`, and wait.
     struct Ended;
     impl Machine for Ended {
+        fn poll_work(&mut self, _: &mut Context<'_>, _: Instant) -> Poll<()> {
+            Poll::Pending
+        }
         fn poll_action(&mut self, _: &mut Links, _: Instant) -> Action {
             Action::End(End::Closed)
         }
@@ -397,7 +401,8 @@ fn a_new_request_wakes_the_loop_and_completes() {
 
     let server = VirtualServer::new();
     let woken = Arc::new(WakeCount::default());
-    let (client, mut driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build(SEED);
+    let (client, driver) = zk_proto::client::Builder::new("zk1:2181").unwrap().build(SEED);
+    let mut driver = driver.with_clock(server.clock());
     let mut pump = Pump::new(woken.clone().into());
     server.run_until_idle(&mut driver, &mut pump, StreamBehaviour::default());
     assert!(client.session_ticket().is_some(), "the client should have connected");
@@ -422,7 +427,11 @@ fn only_a_driver_without_a_waker_shortens_the_wait() {
             other => panic!("{other:?}"),
         }
     }
-    let build = || zk_proto::client::Builder::new("zk1").unwrap().build(SEED);
+    let build = || {
+        let (client, driver) = zk_proto::client::Builder::new("zk1").unwrap().build(SEED);
+        // `run_until_idle` lets no time pass.
+        (client, driver.with_clock(|| Instant::ORIGIN))
+    };
     let (_first_client, first_driver) = build();
     let (_second_client, second_driver) = build();
 

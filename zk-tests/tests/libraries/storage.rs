@@ -135,7 +135,7 @@ fn write_every_record_kind(server: &Server) -> SessionId {
     client.create("/member", b"me").ephemeral().wait().unwrap();
     client.delete("/config/db").wait().unwrap();
     let session = client.session().unwrap();
-    client.close().wait();
+    client.close().wait().unwrap();
     session
 }
 

@@ -61,6 +61,6 @@ async fn the_balancer_follows_the_instances_and_outlives_the_client() {
     south.withdraw().await.unwrap();
     assert_eq!(responses(&mut balancer).await, ["GET west"]);
 
-    caller.close().await;
+    caller.close().await.unwrap();
     assert_eq!(responses(&mut balancer).await, ["GET west"]);
 }

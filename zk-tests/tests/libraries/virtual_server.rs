@@ -4,6 +4,7 @@ use std::{
     cell::{RefCell, RefMut},
     io::{self, ErrorKind, Read, Write},
     rc::Rc,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -30,7 +31,7 @@ pub(crate) fn session(servers: &str) -> Session<u32> {
 #[derive(Clone)]
 pub(crate) struct VirtualServer {
     inner: Rc<RefCell<Server>>,
-    now: Rc<RefCell<Instant>>,
+    now: Arc<Mutex<Instant>>,
 }
 
 #[derive(Debug)]
@@ -81,11 +82,17 @@ pub(crate) struct Stream {
 impl VirtualServer {
     pub(crate) fn new() -> Self {
         let server = Rc::new(RefCell::new(Server::new(Options::default(), 1)));
-        Self { inner: server, now: Rc::new(RefCell::new(Instant::ORIGIN)) }
+        Self { inner: server, now: Arc::new(Mutex::new(Instant::ORIGIN)) }
     }
 
     pub(crate) fn now(&self) -> Instant {
-        *self.now.borrow()
+        *self.now.lock().unwrap()
+    }
+
+    /// Returns the clock for a client's driver.
+    pub(crate) fn clock(&self) -> impl Fn() -> Instant + Send + Sync + use<> {
+        let now = self.now.clone();
+        move || *now.lock().unwrap()
     }
 
     pub(crate) fn state(&self) -> RefMut<'_, Server> {
@@ -104,7 +111,7 @@ impl VirtualServer {
 
     pub(crate) fn advance(&self, time: Duration) {
         let now = self.now() + time;
-        *self.now.borrow_mut() = now;
+        *self.now.lock().unwrap() = now;
         self.inner.borrow_mut().handle_timeout(now);
     }
 

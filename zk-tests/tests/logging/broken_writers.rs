@@ -10,7 +10,7 @@ use tracing::Level;
 use tracing_subscriber::fmt::{self, format::FmtSpan};
 use zk_testing::tokio::Cluster;
 use zk_tokio::{
-    Acl, ErrorCode,
+    Acl, ErrorCode, ErrorKind,
     recipes::{LeaderLatch, Lock, Loss, SharedValue, Utf8},
 };
 
@@ -25,12 +25,11 @@ async fn work_through_faults() {
     let refusal = Lock::new(&client, "/closed").unwrap().acquire().await.unwrap_err();
     assert_eq!(refusal.code(), Some(ErrorCode::NoAuth));
 
-    let (_, mut watcher) = client.exists("/value").watch().await.unwrap();
+    let (_, watcher) = client.exists("/value").watch().await.unwrap();
     client.create("/value", b"\xff").await.unwrap();
-    assert!(watcher.next().await.is_some());
-    assert!(watcher.next().await.is_none());
+    watcher.changed().await.unwrap();
     let value = SharedValue::new(&client, "/value", Utf8).unwrap();
-    assert!(value.ready().await.unwrap().rejected().is_some());
+    assert!(matches!(value.ready().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
 
     let lock = Lock::new(&client, "/lock").unwrap();
     let guard = lock.acquire().await.unwrap();
@@ -43,11 +42,11 @@ async fn work_through_faults() {
     cluster.expire_sessions();
 
     assert_eq!(guard.lost().await, Loss::SessionOver);
-    assert_ne!(candidate.gained().await.unwrap(), first_term);
+    assert_ne!(*candidate.gained().await.unwrap(), *first_term);
     client.set_data("/value", b"new").await.unwrap();
     assert_eq!(value.caught_up().await.unwrap().value().map(String::as_str), Some("new"));
     assert_eq!(client.metrics().locks_lost, 2);
-    client.close().await;
+    client.close().await.unwrap();
 }
 
 #[test]

@@ -42,7 +42,7 @@ async fn use_client(mut after_each_step: impl FnMut()) {
     cluster.expire_sessions();
     guard.lost().await;
     after_each_step();
-    client.close().await;
+    client.close().await.unwrap();
     after_each_step();
 }
 

@@ -17,8 +17,8 @@ use zk_testing::ensemble::{
 };
 use zk_tests::chaos::run_rounds_through;
 use zk_tokio::{
-    Client, State,
-    recipes::{Lock, Put, Settled, WorkQueue},
+    Client, ErrorKind, State,
+    recipes::{Lock, WorkQueue},
 };
 
 /// The rounds that hold something in a session, which each fault ends.
@@ -52,7 +52,7 @@ async fn a_lock_and_a_claimed_item_pass_on_and_the_former_holder_is_fenced() {
 
     for fault in Fault::ALL {
         let former = in_time(lock.acquire()).await.unwrap();
-        assert!(matches!(queue.put(b"job").await.unwrap(), Put::Done));
+        queue.put(b"job").await.unwrap();
         let _claimed = in_time(queue.take()).await.unwrap();
 
         in_time(inject_and_reconnect(&mut keeper, fault, clients)).await;
@@ -63,7 +63,7 @@ async fn a_lock_and_a_claimed_item_pass_on_and_the_former_holder_is_fenced() {
         former.transaction().create("/stale", b"").await.unwrap_err();
         next.release().await.unwrap();
         let delivery = in_time(rival_queue.take()).await.unwrap();
-        assert_eq!(delivery.ack().await.unwrap(), Settled::Done);
+        delivery.ack().await.unwrap();
     }
     assert!(clients[0].exists("/lock").await.unwrap().is_some(), "without containers, the parent stays");
 }
@@ -77,19 +77,19 @@ async fn an_ack_that_arrives_after_its_connection_has_ended_has_an_unknown_outco
     let proxy = delaying_proxy(&keeper, next_delay.clone());
     let worker = zk_tokio::connect(&proxy.connect_string()).await.unwrap();
     let queue = WorkQueue::new(&worker, "/jobs").unwrap();
-    assert!(matches!(queue.put(b"job").await.unwrap(), Put::Done));
+    queue.put(b"job").await.unwrap();
     let delivery = in_time(queue.take()).await.unwrap();
-    let (_, _, mut entries) = observer.get_children("/jobs/entries").watch().await.unwrap();
+    let (_, _, entries) = observer.get_children("/jobs/entries").watch().await.unwrap();
     let (deliver, delay) = mpsc::channel();
     *next_delay.lock().unwrap() = Some(delay);
 
-    let settled = in_time(delivery.ack()).await.unwrap();
+    let acked = in_time(delivery.ack()).await;
     assert_eq!(queue.len().await.unwrap(), 1);
     deliver.send(()).unwrap();
 
     in_time(entries.changed()).await.unwrap();
     assert_eq!(queue.len().await.unwrap(), 0);
-    assert_eq!(settled, Settled::Unknown);
+    assert_eq!(acked, Err(ErrorKind::Lost.into()));
 }
 
 /// If this is set, the next multi waits for a message on it.

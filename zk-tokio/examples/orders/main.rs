@@ -19,14 +19,13 @@ async fn main() -> Result<(), Box<dyn Error>> {
     #[cfg(windows)]
     let mut terminate = signal::windows::ctrl_shutdown()?;
     let client = zk_tokio::builder(&servers)?.connect_lazy();
-    let outcome = tokio::select! {
+    let result = tokio::select! {
         failed = service::run(&client, port) => failed,
         failed = ended(&client) => failed,
         _ = terminate.recv() => Ok(()),
         _ = signal::ctrl_c() => Ok(()),
     };
-    client.close().await;
-    Ok(outcome?)
+    Ok(result.and(client.close().await)?)
 }
 
 /// Waits until the client has ended, and returns the reason.

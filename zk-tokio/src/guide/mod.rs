@@ -91,11 +91,3 @@ pub mod troubleshooting {}
 
 #[doc = include_str!("glossary.md")]
 pub mod glossary {}
-
-// Released versions have chapters at these paths, so the paths must keep compiling.
-
-#[doc(hidden)]
-pub mod fuzzing {}
-
-#[doc(hidden)]
-pub mod shared_settings {}

@@ -10,7 +10,7 @@ use tokio::{
 };
 use zk_proto::client::Io;
 use zk_testing::TestServer;
-use zk_tokio::{Backoff, Builder, Connector, End, Error, TokioIo, session::Sent};
+use zk_tokio::{Backoff, Builder, Connector, End, ErrorKind, TokioIo, session::Sent};
 
 /// The limit for every awaited event.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ fn an_invalid_connect_string_is_refused() {
     one_thread().block_on(async {
         for servers in ["", "host:0", "host:port", "/app", "host/app/"] {
             let error = zk_tokio::connect(servers).await.unwrap_err();
-            assert!(matches!(error, Error::ConnectString(_)), "{servers}: {error:?}");
+            assert!(matches!(error.kind(), ErrorKind::ConnectString(_)), "{servers}: {error:?}");
         }
     });
 }
@@ -66,7 +66,7 @@ fn dropping_the_runtime_ends_its_clients_but_keeps_their_sessions() {
 
         // The driver ended with its runtime, and no call may wait for it.
         let outcome = one_thread().block_on(in_time(client.exists("/").send()));
-        assert_eq!(outcome.unwrap_err(), Error::Ended { end: End::Closed, sent: Sent::No });
+        assert_eq!(outcome.unwrap_err(), ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into());
         // The driver had no chance to close the session, so it remains until it expires.
         assert_eq!(server.sessions().len(), 1);
     }
@@ -137,14 +137,14 @@ async fn connect_error_includes_the_connector_error() -> Result<(), Box<dyn std:
 
     let refused = zk_tokio::builder("zk1.not-known-here")?.with_runtime(connector).connect().await.unwrap_err();
 
-    assert!(matches!(refused, Error::Connect(_)));
+    assert!(matches!(refused.kind(), ErrorKind::Connect(_)));
     let expected = "connector: the proxy says no; cause: the connection to zk1.not-known-here:2181 failed";
     assert!(refused.to_string().ends_with(expected), "{refused}");
     Ok(())
 }
 
 #[tokio::test]
-async fn a_detailed_timeout_of_a_lazy_client_names_the_cause_for_each_server() {
+async fn a_timeout_of_a_lazy_client_names_the_cause_for_each_server() {
     // The local end of a connection refuses connections. On macOS, a socket that is only bound
     // would not answer.
     let peer = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -158,7 +158,7 @@ async fn a_detailed_timeout_of_a_lazy_client_names_the_cause_for_each_server() {
         assert!(client.exists("/").await.is_err());
     }
 
-    let message = client.get_data("/a").detailed().await.unwrap_err().to_string();
+    let message = client.get_data("/a").await.unwrap_err().to_string();
 
     assert!(message.contains(&format!("; not connected: {address}: ")) && message.contains("refused"), "{message}");
 }

@@ -12,7 +12,7 @@ use std::{
 
 use bench_harness::{Args, Workload};
 use bytes::Bytes;
-use zk_proto::client::{Client, Error, Watcher};
+use zk_proto::client::{Client, Error, OneShotWatcher};
 
 /// The operations that differ between runtimes.
 pub trait Runtime: Send + Sync + 'static {
@@ -42,7 +42,7 @@ impl<R: Runtime> bench_harness::Client for BenchClient<R> {
     // `send` queues a request before its future is polled.
     const EAGER: bool = true;
     type Data = Bytes;
-    type Watcher = Watcher;
+    type Watcher = OneShotWatcher;
 
     async fn connect(server: &str, timeout: Duration) -> Self {
         Self { client: R::connect(server, timeout).await, runtime: PhantomData }
@@ -60,13 +60,13 @@ impl<R: Runtime> bench_harness::Client for BenchClient<R> {
         MapOk(self.client.set_data(path, Bytes::from_static(data)).send(), drop)
     }
 
-    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = Watcher> + Send + 'a {
+    fn start_watch<'a>(&'a self, path: &'a str) -> impl Future<Output = OneShotWatcher> + Send + 'a {
         MapOk(self.client.get_data(path).watch().send(), |(_, _, watcher)| watcher)
     }
 
-    async fn all_fired(watchers: Vec<Watcher>) -> usize {
+    async fn all_fired(watchers: Vec<OneShotWatcher>) -> usize {
         let mut events = 0;
-        for mut watcher in watchers {
+        for watcher in watchers {
             events += usize::from(watcher.changed().await.is_ok());
         }
         events

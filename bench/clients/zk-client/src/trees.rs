@@ -47,7 +47,8 @@ async fn fill(client: &Client) {
     let measurement = Measurement::begin();
     let cache = TreeCache::new(client, TREE).expect("the path is valid");
     let view = cache.synced().await.expect("the server is reachable");
-    measurement.print_tree(|| view.iter().filter(|(_, node)| node.data == SMALL_DATA[..]).count());
+    let nodes = view.iter().map(|(_, node)| node.expect("the ACL allows reading"));
+    measurement.print_tree(|| nodes.filter(|node| node.data == SMALL_DATA[..]).count());
 }
 
 async fn walk(client: &Client) {

@@ -6,7 +6,7 @@
 use bench_harness::SMALL_DATA;
 use tokio::join;
 use zk_tokio::{
-    Client, ErrorCode, Watcher,
+    Client, ErrorCode, OneShotWatcher,
     code::CreateMode,
     path,
     request::{Create2, Op},
@@ -50,7 +50,7 @@ async fn wait_until_first(client: &Client, lock: &str, own_name: &str, mut names
 }
 
 /// Sends a read that watches a node. Its result is `None` if the node is gone.
-fn watch(client: &Client, parent: &str, name: &str) -> impl Future<Output = Result<Option<Watcher>>> + use<> {
+fn watch(client: &Client, parent: &str, name: &str) -> impl Future<Output = Result<Option<OneShotWatcher>>> + use<> {
     let read = client.get_data(&format!("{parent}/{name}")).watch().send();
     async {
         match read.await {
@@ -61,8 +61,8 @@ fn watch(client: &Client, parent: &str, name: &str) -> impl Future<Output = Resu
     }
 }
 
-async fn wait_for_deletion(watch: impl Future<Output = Result<Option<Watcher>>>) -> Result {
-    if let Some(mut watcher) = watch.await? {
+async fn wait_for_deletion(watch: impl Future<Output = Result<Option<OneShotWatcher>>>) -> Result {
+    if let Some(watcher) = watch.await? {
         watcher.changed().await?;
     }
     Ok(())

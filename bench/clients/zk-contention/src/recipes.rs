@@ -2,7 +2,8 @@
 
 use bench_harness::SMALL_DATA;
 use zk_tokio::{
-    recipes::{AtomicNumber, Lock, Queue, Semaphore, Settled, Taken, WorkQueue, WriteBatcher},
+    Error, ErrorKind,
+    recipes::{AtomicNumber, Lock, Queue, Semaphore, Taken, WorkQueue, WriteBatcher},
     request::Op,
 };
 
@@ -35,8 +36,7 @@ pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Result {
         queue = queue.among(first);
     }
     loop {
-        let settled = queue.take().await?.ack().await?;
-        count_operations(usize::from(settled == Settled::Done));
+        count_if_applied(queue.take().await?.ack().await)?;
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) async fn queue(worker: Worker) -> Result {
 pub(crate) async fn number(worker: Worker) -> Result {
     let number = AtomicNumber::new(&worker.client, &worker.path)?;
     loop {
-        count_operations(usize::from(number.add(1).await?.applied().is_some()));
+        count_if_applied(number.add(1).await)?;
     }
 }
 
@@ -60,4 +60,14 @@ pub(crate) async fn batched_writes(worker: Worker, batcher: WriteBatcher) -> Res
         batcher.write(Op::set_data(&node, &SMALL_DATA, None)).await?;
         count_operations(1);
     }
+}
+
+/// Counts a write that was applied. Contention and a lost connection do not end the worker.
+fn count_if_applied<T>(written: Result<T, Error>) -> Result {
+    match written {
+        Ok(_) => count_operations(1),
+        Err(error) if matches!(error.kind(), ErrorKind::GaveUp | ErrorKind::NotHeld | ErrorKind::Lost) => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(())
 }

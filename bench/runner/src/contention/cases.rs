@@ -4,7 +4,7 @@ use bench_harness::SMALL_DATA;
 use zk_blocking::{
     Client, Wait,
     code::CreateMode,
-    recipes::{Put, WorkQueue},
+    recipes::WorkQueue,
     request::{Create2, Op},
 };
 
@@ -141,9 +141,7 @@ fn fill_work_queue(client: &Client, path: &str, items: usize) -> Result<()> {
     client.create(&format!("{path}/taken"), b"").wait()?;
     let queue = WorkQueue::new(client, path)?;
     for chunk in vec![&SMALL_DATA[..]; items].chunks(500) {
-        if queue.put_all(chunk).wait()? != Put::Done {
-            return Err(format!("{path} could not be filled").into());
-        }
+        queue.put_all(chunk).wait()?;
     }
     Ok(())
 }

@@ -94,7 +94,8 @@ impl Servers {
         // The runner's client knows only the leader's address, so it could not reconnect.
         let client_to_close = if index == self.leader { self.admin_client.take() } else { None };
         if let Some(admin_client) = client_to_close {
-            admin_client.close().wait();
+            // The quorum may be gone already. The session has no nodes, so it may just expire.
+            _ = admin_client.close().wait();
         }
         // Clients must see refused connections, as they would without a proxy.
         self.proxies[index].refuse();

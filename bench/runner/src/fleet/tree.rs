@@ -97,8 +97,9 @@ mod tests {
             change(&mut tree, &client)?;
 
             let view = TreeCache::new(&client, CONFIG)?.synced().wait()?;
-            assert_eq!(view.iter().filter(|(_, node)| node.data.len() == NODE_BYTES).count(), NODES);
-            assert_eq!(view.iter().fold(0, |digest, (path, node)| digest ^ hash(path, &node.data)), tree.digest());
+            let nodes: Vec<_> = view.iter().map(|(path, node)| (path, node.unwrap())).collect();
+            assert_eq!(nodes.iter().filter(|(_, node)| node.data.len() == NODE_BYTES).count(), NODES);
+            assert_eq!(nodes.iter().fold(0, |digest, (path, node)| digest ^ hash(path, &node.data)), tree.digest());
             assert_ne!(tree.digest(), before);
         }
         Ok(())

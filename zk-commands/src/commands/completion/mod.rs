@@ -166,10 +166,7 @@ impl Complete {
         options.drop_auth_unless_tls()?;
         session::run(&options, |session| {
             let found = candidates(&session.client, session.request_timeout, &last.text)?;
-            found
-                .into_iter()
-                .filter_map(|path| self.insertion(&last, path))
-                .try_for_each(|text| session.output.line(text))
+            found.into_iter().filter_map(|path| self.insertion(path)).try_for_each(|text| session.output.line(text))
         })
     }
 
@@ -193,21 +190,14 @@ impl Complete {
 
     /// Returns the text that the shell's script should insert for `path`, or `None` to omit the
     /// path.
-    fn insertion(&self, last: &LastWord, path: String) -> Option<String> {
+    fn insertion(&self, path: String) -> Option<String> {
         if let Some(replaced) = &self.replacing {
             // To complete `/a:b` to `/a:bc`, bash keeps `/a:` and replaces `b`, so return `bc`.
             let kept = LastWord::of(self.line.strip_suffix(replaced)?);
             return kept.rest_for_bash(&path);
         }
-        if self.literal {
-            return Some(path);
-        }
-
-        // Without either option, the caller is a script from an earlier `zk` release. Those scripts
-        // do not escape a path inside quotes, so omit any path that would need escaping there.
-        let is_quoted = self.line[last.start..].contains(['"', '\'']);
-        let needs_escapes = quoting::escaped(&path, last.open_quote) != path;
-        if is_quoted && needs_escapes { None } else { Some(path) }
+        // A script that passes neither option may not escape the path, so it gets none.
+        self.literal.then_some(path)
     }
 }
 

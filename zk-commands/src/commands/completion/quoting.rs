@@ -53,7 +53,7 @@ impl LastWord {
 }
 
 /// Escapes `text` so that bash reads it literally, inside `open_quote` or unquoted.
-pub(super) fn escaped(text: &str, open_quote: Option<char>) -> String {
+fn escaped(text: &str, open_quote: Option<char>) -> String {
     let mut escaped = String::new();
     for character in text.chars() {
         let is_plain = !character.is_ascii() || character.is_ascii_alphanumeric() || "/._-+,:=@%".contains(character);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use zk_blocking::Wait;
 use zk_proto::{
-    client::{Client, Error},
-    recipes::{Candidate, ElectionLayout, LeaderLatch, LeadershipLoss, OnSuspend, Term},
+    client::{Client, ErrorKind},
+    recipes::{Candidate, ElectionLayout, Gained, LeaderLatch, LeadershipLoss, OnSuspend, Term},
     session::State,
 };
 
@@ -136,19 +136,20 @@ impl Elect {
         self.again && !was_interrupted && matches!(outcome, CommandOutcome::Exited(0) | CommandOutcome::Lost(_))
     }
 
-    fn wait_for_term(&self, client: &Client, candidacy: &Candidate) -> Result<Term, Failure> {
+    fn wait_for_term<'a>(&self, client: &Client, candidacy: &'a Candidate) -> Result<Gained<'a>, Failure> {
         let gained = match self.wait {
             // In `zk shell`, Ctrl-C ends this wait, which could otherwise last forever.
             None => interrupt::wait(candidacy.gained())?,
-            Some(limit) => candidacy.gained().wait_timeout(limit).unwrap_or_else(|elapsed| Err(Error::from(elapsed))),
+            Some(limit) => candidacy.gained().wait_timeout(limit),
         };
         match gained {
-            Err(Error::TimedOut { .. }) if matches!(client.state(), State::Connected { .. }) => {
-                Err(Failure::new(Exit::NotInTime, "not elected in time").about(&self.path))
-            }
-            // A script must not conclude that another candidate leads.
-            Err(Error::TimedOut { .. }) => {
-                Err(Failure::new(Exit::Connection, "no connection, so it is unknown who leads").about(&self.path))
+            Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => {
+                let failure = match client.state() {
+                    State::Connected { .. } => Failure::new(Exit::NotInTime, "not elected in time"),
+                    // A script must not conclude that another candidate leads.
+                    _ => Failure::new(Exit::Connection, "no connection, so it is unknown who leads"),
+                };
+                Err(failure.about(&self.path))
             }
             gained => gained.map_err(|error| Needs::CONTEND.explain(error)).about(&self.path),
         }

@@ -12,7 +12,12 @@ use std::{
 use clap::Args;
 use serde_json::json;
 use zk_blocking::Wait;
-use zk_proto::{client::Error, code::ErrorCode, path, record::Stat};
+use zk_proto::{
+    client::{Error, ErrorKind},
+    code::ErrorCode,
+    path,
+    record::Stat,
+};
 
 use crate::{
     child,
@@ -93,7 +98,7 @@ impl Edit {
         let current = client.exists(&self.path).timeout(*request_timeout).wait()?;
         let was_recreated = current.is_some_and(|stat| stat.czxid != before_edit.czxid);
         if was_recreated {
-            return Err(Error::Server(ErrorCode::BadVersion));
+            return Err(ErrorKind::Server(ErrorCode::BadVersion).into());
         }
         client.set_data(&self.path, data).version(before_edit.version).timeout(*request_timeout).wait()
     }

@@ -5,7 +5,7 @@ use std::{cell::RefCell, io, thread};
 use zk_blocking::Wait;
 use zk_proto::{
     SessionId,
-    client::Error,
+    client::ErrorKind,
     session::{End, State},
 };
 
@@ -28,9 +28,12 @@ pub(crate) fn fail_if_shell_ephemerals_expired(session: &Session) -> Result<(), 
     // This process may have been stopped for longer than the session timeout, so ask the server.
     // `in_session` makes the `sync` fail if `owner` is no longer the client's session.
     match session.read(session.without_chroot.sync("/").in_session(owner)) {
+        Ok(_) => Ok(()),
         // The client has closed the session on purpose, so `End::Closed` is not a failure.
-        Ok(_) | Err(ReadError(Error::Ended { end: End::Closed, .. })) => Ok(()),
-        Err(ReadError(Error::SessionChanged | Error::Ended { end: End::Expired, .. })) => {
+        Err(ReadError(error)) if matches!(error.kind(), ErrorKind::Ended { end: End::Closed, .. }) => Ok(()),
+        Err(ReadError(error))
+            if matches!(error.kind(), ErrorKind::SessionChanged | ErrorKind::Ended { end: End::Expired, .. }) =>
+        {
             Err(node_deleted_failure(session, &path, End::Expired))
         }
         Err(error) => Err(error).about(path),

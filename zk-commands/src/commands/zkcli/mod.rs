@@ -31,7 +31,7 @@ use crate::{
     input::node_path::NodePath,
     options::Options,
     output::{Output, json},
-    session::{self, CLOSE_TIMEOUT, Session},
+    session::{self, Session},
     tree::read_permission::ReadPermission,
 };
 
@@ -77,12 +77,12 @@ impl Line {
             "get" => self.get(session, watches, &path)?,
             "ls" if self.has_option("w") => {
                 let (_, _, watcher) = session.read(client.get_children(&path).watch()).about(&path)?;
-                watches.add(&path, WatchKind::Children, watcher);
+                watches.add_one_shot(&path, WatchKind::Children, watcher);
             }
             // This is `stat -w`. A plain `stat` is a command of `zk`, and does not get here.
             "stat" => {
                 let (_, watcher) = session.read(client.exists(&path).watch()).about(&path)?;
-                watches.add(&path, WatchKind::Data, watcher);
+                watches.add_one_shot(&path, WatchKind::Data, watcher);
                 // Warns if the session may not read the node, because the server may then withhold
                 // its events.
                 ReadPermission::new(session, &path).check()?;
@@ -128,8 +128,7 @@ impl Line {
             }
             "close" => {
                 watches.clear();
-                // If closing takes too long, the session expires on the server.
-                _ = client.close().wait_timeout(CLOSE_TIMEOUT);
+                session::close(&client)?;
             }
             _ => {}
         }
@@ -141,7 +140,7 @@ impl Line {
         // The read always sets a watch, but the shell keeps the watcher only with `-w`.
         let (data, stat, watcher) = session.read(session.client.get_config().watch()).about(PATH)?;
         if self.has_option("w") {
-            watches.add(PATH, WatchKind::Data, watcher);
+            watches.add_one_shot(PATH, WatchKind::Data, watcher);
         }
         print_config(&mut session.output, &data, &stat)?;
         self.finish_data(&mut session.output, &data, &stat)?;
@@ -156,7 +155,7 @@ impl Line {
             Some(_) => return Err(Failure::usage("the mode is PERSISTENT or PERSISTENT_RECURSIVE")),
         };
         let added = session.client.add_watch(path, mode).timeout(session.request_timeout).wait();
-        watches.add(path, kind, added.of_operation(OpCode::AddWatch).about(path)?);
+        watches.add_persistent(path, kind, added.of_operation(OpCode::AddWatch).about(path)?);
         let mut permission = ReadPermission::new(session, path);
         permission.check()?;
         if kind == WatchKind::Recursive {
@@ -176,7 +175,7 @@ impl Line {
     fn get(&self, session: &mut Session, watches: &mut Watches, path: &str) -> Result<(), Failure> {
         let node = if self.has_option("w") {
             let (node, watcher) = session.read(session.client.request_watched(GetData::new(path))).about(path)?;
-            watches.add(path, WatchKind::Data, watcher);
+            watches.add_one_shot(path, WatchKind::Data, watcher);
             node
         } else {
             session.read(session.client.request(GetData::new(path))).about(path)?

@@ -1,7 +1,7 @@
 //! Computes the size of each write's request, and checks it against the limits.
 
 use zk_blocking::Wait;
-use zk_proto::{Limits, client::Error, record::Acl, request::Op};
+use zk_proto::{Limits, client::ErrorKind, record::Acl, request::Op};
 
 use super::{
     failure_at,
@@ -39,8 +39,9 @@ impl WritePlan<'_> {
         let unused_path = trial::child_of("/");
         let op = Op::set_data(&*unused_path, vec![0; bytes - MULTI_OVERHEAD_BYTES - unused_path.len()], i32::MIN);
         match self.session.without_chroot.multi().op(op).timeout(self.session.request_timeout).wait() {
-            Ok(_) | Err(Error::Multi(_)) => Ok(()),
-            Err(Error::Lost) => {
+            Ok(_) => Ok(()),
+            Err(error) if matches!(error.kind(), ErrorKind::Multi(_)) => Ok(()),
+            Err(error) if *error.kind() == ErrorKind::Lost => {
                 let message = format!("the server takes no request of {bytes} bytes: see its jute.maxbuffer");
                 Err(self.refusal(&largest.path, Exit::Other, message))
             }

@@ -3,7 +3,7 @@
 //! That node nearly always exists. If it were a conflict like any other node, each restore would
 //! need `--overwrite`, which allows much more. So it is skipped if nothing is lost by that.
 
-use zk_proto::{client::Error, code::ErrorCode, record::Acl};
+use zk_proto::{client::ErrorKind, code::ErrorCode, record::Acl};
 
 use super::{Node, plan::WritePlan};
 use crate::{
@@ -21,8 +21,12 @@ impl WritePlan<'_> {
         let stored_data = match self.session.read(self.session.client.get_data("/")) {
             Ok((data, _)) => Some(data),
             // The plan creates the missing chroot, because that is its target.
-            Err(ReadError(Error::Server(ErrorCode::NoNode))) => return Ok(false),
-            Err(ReadError(Error::Server(ErrorCode::NoAuth) | Error::ReplyTooLarge { .. })) => None,
+            Err(ReadError(error)) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode) => return Ok(false),
+            Err(ReadError(error))
+                if matches!(error.kind(), ErrorKind::Server(ErrorCode::NoAuth) | ErrorKind::ReplyTooLarge { .. }) =>
+            {
+                None
+            }
             Err(error) => return Err(error).about("/"),
         };
         if options.keep_root {
@@ -44,7 +48,7 @@ impl WritePlan<'_> {
     fn root_has_acl(&self, wanted: &[Acl]) -> Result<bool, Failure> {
         let stored = match self.session.read(self.session.client.get_acl("/")) {
             Ok((stored, _)) => with_known_hashes(&stored, wanted),
-            Err(ReadError(Error::Server(ErrorCode::NoAuth))) => return Ok(false),
+            Err(ReadError(error)) if *error.kind() == ErrorKind::Server(ErrorCode::NoAuth) => return Ok(false),
             Err(error) => return Err(error).about("/"),
         };
         // The order of the entries has no effect.

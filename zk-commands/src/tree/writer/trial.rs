@@ -9,7 +9,7 @@
 
 use zk_blocking::Wait;
 use zk_proto::{
-    client::{Error, ResponseFuture},
+    client::{Error, ErrorKind, ResponseFuture},
     code::ErrorCode,
     path,
     record::Acl,
@@ -70,7 +70,7 @@ pub(crate) fn run_each<I>(
     for (item, mut result) in pipelined(session, items, send) {
         interrupt::check()?;
         for _ in 1..ATTEMPTS {
-            if !matches!(result, Err(Error::Lost)) {
+            if !matches!(&result, Err(error) if *error.kind() == ErrorKind::Lost) {
                 break;
             }
             result = session.resend_throttled(send(&item).wait(), || send(&item));
@@ -87,17 +87,18 @@ fn first_refused_op(
     ops: &[Op<'static>],
     result: Result<Vec<OpResult>, Error>,
 ) -> Result<Option<RefusedOp>, Failure> {
-    match result {
-        Err(Error::Multi(failure)) if failure.index < ops.len() => {
+    let Err(error) = result else { return Ok(None) };
+    match error.kind() {
+        ErrorKind::Multi(failure) if failure.index < ops.len() => {
             Ok(Some(RefusedOp { index: failure.index, error: failure.error }))
         }
         // All of `ops` have passed. Any failure comes from the version checks after them.
-        Ok(_) | Err(Error::Multi(_)) => Ok(None),
+        ErrorKind::Multi(_) => Ok(None),
         // The client has rejected the request unsent. Attribute that to the first operation.
-        Err(Error::TooLarge { .. } | Error::Invalid(_)) => {
+        ErrorKind::TooLarge { .. } | ErrorKind::Invalid(_) => {
             Ok(Some(RefusedOp { index: 0, error: ErrorCode::BadArguments }))
         }
-        Err(error) => Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),
+        _ => Err(failure_at(session, ops.first().map_or("/", Op::path), ReadError(error))),
     }
 }
 

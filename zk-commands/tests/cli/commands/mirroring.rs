@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use zk_blocking::{Error, ErrorCode};
+use zk_blocking::ErrorCode;
 use zk_testing::ensemble::{Proxy, read_frame, shared};
 
 use crate::prelude::*;
@@ -134,12 +134,14 @@ fn write_until_stopped(client: &Client, stop: &AtomicBool) -> BTreeMap<String, O
         let data = round.to_string();
         match client.create(&path, data.as_bytes()).wait() {
             Ok(_) => {}
-            Err(Error::Server(ErrorCode::NodeExists)) if round % 3 == 0 => {
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NodeExists) && round % 3 == 0 => {
                 client.delete(&path).wait().unwrap();
                 written.insert(path, None);
                 continue;
             }
-            Err(Error::Server(ErrorCode::NodeExists)) => _ = client.set_data(&path, data.as_bytes()).wait().unwrap(),
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NodeExists) => {
+                client.set_data(&path, data.as_bytes()).wait().unwrap();
+            }
             Err(error) => panic!("{path}: {error}"),
         }
         written.insert(path, Some(data));

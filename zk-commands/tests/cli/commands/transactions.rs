@@ -66,16 +66,13 @@ fn results_in_json_name_their_lines() {
 
     let mut results = json_lines(&outcome);
     assert_eq!(results[1]["stat"]["mzxid"], server.node("/a").unwrap().stat.mzxid.to_string());
-    let created = &results[2]["stat"];
-    assert_eq!(created["czxid"], results[1]["stat"]["mzxid"]);
-    assert_eq!([created.get("ctime"), created.get("mtime")], [Some(&json!(null)); 2]);
-    results.iter_mut().for_each(|result| _ = result.as_object_mut().unwrap().remove("stat"));
+    let zxid = results[1].as_object_mut().unwrap().remove("stat").unwrap()["mzxid"].clone();
     assert_eq!(
         results,
         [
             json!({ "line": 1, "checked": "/a" }),
             json!({ "line": 3, "set": "/a" }),
-            json!({ "line": 4, "created": "/b" }),
+            json!({ "line": 4, "created": "/b", "czxid": zxid }),
             json!({ "line": 5, "deleted": "/b" }),
         ]
     );

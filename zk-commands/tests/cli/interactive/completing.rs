@@ -190,11 +190,14 @@ fn each_shell_inserts_any_name_as_text() {
 }
 
 #[test]
-fn an_old_completion_script_gets_no_name_that_it_would_execute() {
+fn a_script_that_names_no_quoting_gets_no_paths() {
     let (_server, zk) = in_memory();
     zk.run_with_stdin("multi", "create /a$(x)\ncreate '/a b'").ok();
+    let line = "zk get \"/a";
 
-    // Completion scripts from older releases call `zk complete` like this. They do not escape
-    // `$(x)`, so the shell would execute it. `zk` must therefore omit that name.
-    assert_eq!(zk.complete("zk get \"/a").ok(), "/a b\n");
+    // Without `--literal` or `--replacing`, the script may not escape `$(x)`, and the shell would
+    // execute it.
+    let complete = || zk.run_words(&["complete", "--", line]);
+    assert_eq!(retry_completion(complete, |outcome| outcome.code != Some(exit::CONNECTION)).ok(), "");
+    assert_eq!(zk.complete(line).ok(), "/a b\n/a$(x)\n");
 }

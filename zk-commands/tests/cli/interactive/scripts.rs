@@ -263,6 +263,19 @@ fn zkclis_watches_quotas_and_sessions_work() {
 }
 
 #[test]
+fn zkclis_persistent_watch_reports_a_gap_and_continues() {
+    let (server, zk) = in_memory();
+    let mut shell = zk.start("shell");
+    shell.stdin.as_mut().unwrap().write_all(b"addWatch /a\ncreate /ready\nwait /reconnected\ncreate /a\n").unwrap();
+    assert_eq!(shell.stdout_line(), "/ready");
+
+    server.cut_connections();
+    zk.ok("create /reconnected");
+
+    assert_eq!([(); 3].map(|()| shell.stdout_line()), ["Resync /a", "/a", "NodeCreated /a"]);
+}
+
+#[test]
 fn dash_s_with_an_address_selects_servers() {
     let (_one, zk) = in_memory();
     let (other, elsewhere) = in_memory();

@@ -39,7 +39,7 @@ impl Fleet {
         }
         let queue = queue(&fleet.instances[0].client).unwrap();
         for _ in 0..BACKLOG {
-            _ = fleet.site.runtime.block_on(queue.put(b"mail")).unwrap();
+            fleet.site.runtime.block_on(queue.put(b"mail")).unwrap();
         }
         fleet.wait_for_progress().unwrap();
         fleet
@@ -154,7 +154,7 @@ impl Instance {
                 match round(client.clone()).await {
                     Ok(()) => *tally.lock().unwrap().rounds.entry(recipe).or_default() += 1,
                     // A restart of the server fails the writes in flight.
-                    Err(Error::Lost) => {}
+                    Err(error) if *error.kind() == ErrorKind::Lost => {}
                     Err(error) => tally.lock().unwrap().errors.push(format!("{recipe}: {error}")),
                 }
                 sleep(PACE).await;
@@ -181,7 +181,10 @@ impl Instance {
 
     async fn stop(mut self) -> Result<(), Violation> {
         self.tasks.shutdown().await;
-        self.client.close().await;
+        // The shutdown may have interrupted a put, which closing may then abandon.
+        if let Err(error) = self.client.close().await {
+            assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { is_confirmed: true, .. }), "{error}");
+        }
         self.check()
     }
 }
@@ -220,8 +223,8 @@ async fn discover_all(client: Client) -> Result<(), Error> {
 
 pub(super) async fn put_and_work(client: Client) -> Result<(), Error> {
     let queue = queue(&client)?;
-    _ = queue.put(b"mail").await?;
+    queue.put(b"mail").await?;
     let delivery = queue.take().await?;
     sleep(PACE).await;
-    delivery.ack().await.map(drop)
+    delivery.ack().await
 }

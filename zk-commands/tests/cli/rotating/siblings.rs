@@ -1,6 +1,6 @@
 //! Procedures for a tree whose root is the path of a recipe, so that its siblings are outside.
 
-use zk_proto::recipes::{AtomicNumber, Effect, NumberError};
+use zk_proto::recipes::{AtomicNumber, Effect};
 use zk_tokio::{Error, ErrorCode};
 
 use super::{
@@ -52,14 +52,10 @@ impl Recipe {
                 Self::ExactQueue => put_and_work(client.clone()).await?,
                 Self::ExactlyOnceCounter => {
                     let counter = AtomicNumber::new(&client, self.paths()[0])?.effect(Effect::ExactlyOnce);
-                    match counter.add(1).await {
-                        Err(NumberError::Client(error)) => return Err(error),
-                        added => _ = added.unwrap().into_result().unwrap(),
-                    }
+                    counter.add(1).await?;
                 }
             }
-            client.close().await;
-            Ok(())
+            client.close().await
         })
     }
 

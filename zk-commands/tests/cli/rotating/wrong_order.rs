@@ -1,6 +1,6 @@
 //! The mistakes that the page warns of, beside its own order.
 
-use zk_tokio::{End, Error, ErrorCode};
+use zk_tokio::{End, ErrorCode};
 
 use super::{
     fleet::{put_and_work, queue},
@@ -86,6 +86,6 @@ fn a_sasl_password_that_changes_in_place_ends_a_running_client() {
     server.stop().unwrap();
     server.start_again().unwrap();
 
-    let read = site.runtime.block_on(async { client.get_data("/config").await });
-    assert!(matches!(read, Err(Error::Ended { end: End::AuthFailed, .. })), "{read:?}");
+    let error = site.runtime.block_on(async { client.get_data("/config").await }).unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. }), "{error}");
 }

@@ -5,10 +5,10 @@
 //! start at 0 and repeat those ids, so `zk` advances the copy's counter by six steps.
 
 use zk_blocking::{
-    Error, ErrorCode,
+    ErrorCode,
     acl::digest_id,
     path,
-    recipes::{Lock, Put, Settled, WorkQueue},
+    recipes::{Lock, WorkQueue},
 };
 use zk_testing::ensemble::Builder;
 
@@ -294,7 +294,7 @@ impl Application {
         self.ids.push(id);
         let queue = WorkQueue::new(client, "/app/queue").unwrap();
         for suffix in ["a", "b"] {
-            assert_eq!(queue.put(format!("{id}{suffix}").as_bytes()).wait().unwrap(), Put::Done);
+            queue.put(format!("{id}{suffix}").as_bytes()).wait().unwrap();
         }
         assert!(self.do_job(&queue));
         client.set_data("/app/private/last", id.to_string().as_bytes()).wait().unwrap();
@@ -305,7 +305,7 @@ impl Application {
     fn do_job(&mut self, queue: &WorkQueue) -> bool {
         let Some(job) = queue.try_take().wait().unwrap() else { return false };
         self.done.push(String::from_utf8(job.item().data().to_vec()).unwrap());
-        assert_eq!(job.ack().wait().unwrap(), Settled::Done);
+        job.ack().wait().unwrap();
         true
     }
 }
@@ -337,7 +337,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
     live_mirror.signal("INT");
     live_mirror.wait_for_exit();
     application.run_rounds(&client, 5);
-    client.close().wait();
+    client.close().wait().unwrap();
     stderr_of_success(zk.run(&mirror));
 
     assert_eq!(zk.ok(&format!("{AUTH_AS_SUPER} diff / / --other {}", new.connect_string())), "");
@@ -374,6 +374,6 @@ fn assert_lock_acls_and_quota_work(client: &Client, zk: &Zk) {
     zk.run("lock --try /app/lock -- true").fails(exit::TIMED_OUT, &[]);
     zk.run("get /app/private/last").fails(exit::NO_AUTH, &[]);
     assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} acl get /app/private")).trim(), full_access_for("bob"));
-    let refused = client.create("/app/limited/three", b"").wait();
-    assert!(matches!(refused, Err(Error::Server(ErrorCode::QuotaExceeded))), "{refused:?}");
+    let refused = client.create("/app/limited/three", b"").wait().unwrap_err();
+    assert_eq!(*refused.kind(), ErrorKind::Server(ErrorCode::QuotaExceeded));
 }

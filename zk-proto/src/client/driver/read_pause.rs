@@ -6,7 +6,7 @@
 
 use core::{future::Future, time::Duration};
 
-use super::{Driver, drive::event_loop};
+use super::{ClockedDriver, Driver, drive::event_loop};
 use crate::{Instant, client::Io, session::End};
 
 /// With this many frames in flight or fewer, a fast server could run out of work during a pause.
@@ -25,7 +25,7 @@ pub(super) const FULL_READ_BYTES: usize = 8 << 10;
 /// `next_tick` gets the time at which the loop's turn began. It returns a deadline for which the
 /// timer fires within about a millisecond, or `None` if the timer cannot do that.
 pub fn drive_with_read_pause<I: Io>(
-    driver: Driver,
+    driver: ClockedDriver,
     io: I,
     next_tick: impl Fn(&I, Instant) -> Option<Instant>,
 ) -> impl Future<Output = End> {

@@ -20,7 +20,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
 };
 
-use super::Driver;
+use super::ClockedDriver;
 use crate::{client::state::shared::Shared, session::End, system};
 
 /// A stall ends after at most two intervals: a quarter of the session timeout. Guards are confirmed
@@ -90,8 +90,8 @@ impl Place {
 
 /// Returns the two tasks that share the future that `drive` makes: the one for the program's
 /// runtime, and the one for the standby's thread. Dropping either ends the driver.
-pub fn tasks<H: Host, F, D: FnOnce(Driver) -> F>(
-    driver: Driver,
+pub fn tasks<H: Host, F, D: FnOnce(ClockedDriver) -> F>(
+    driver: ClockedDriver,
     host: H,
     drive: D,
 ) -> (impl Future<Output = ()> + Send + use<H, F, D>, impl Future<Output = ()> + Send + use<H, F, D>)

@@ -1,5 +1,7 @@
 //! What a client's recipes count for its [`Metrics`].
 
+use std::sync::Arc;
+
 use crate::{client::Client, metrics::Metrics};
 
 #[derive(Debug, Default)]
@@ -19,6 +21,13 @@ impl RecipeCounts {
     }
 }
 
+/// Stands for a write that a recipe owes, but has not queued. If a closing client ends while this
+/// exists, the write counts as abandoned.
+#[derive(Debug)]
+pub(crate) struct UnsentWrite {
+    _counter: Arc<()>,
+}
+
 impl Client {
     pub(crate) fn count_failure(&self, counter: fn(&mut RecipeCounts) -> &mut u64) {
         *counter(&mut self.session_ref.shared.lock().recipes.counts) += 1;
@@ -34,8 +43,16 @@ impl Client {
         change(&mut self.session_ref.shared.lock().recipes.counts.idle_leaders);
     }
 
-    /// Counts a write that a recipe cannot retry, because the program has asked to close.
+    /// Counts a write that a recipe cannot make, because the program has asked to close or has
+    /// dropped its handle. Does nothing once the client has ended, and has counted what was left.
     pub(crate) fn count_abandoned_write(&self) {
-        self.session_ref.shared.lock().session.count_abandoned_write();
+        let mut state = self.session_ref.shared.lock();
+        if state.permanent_end().is_none() {
+            state.session.count_abandoned_writes(1);
+        }
+    }
+
+    pub(crate) fn unsent_write(&self) -> UnsentWrite {
+        UnsentWrite { _counter: self.session_ref.shared.lock().recipes.unsent_writes.get_or_insert_default().clone() }
     }
 }

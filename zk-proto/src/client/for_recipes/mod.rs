@@ -32,7 +32,7 @@ mod warnings;
 mod window_share;
 mod write_limits;
 
-pub(crate) use super::calls::detailed::ErrorContext;
+pub(crate) use counts::UnsentWrite;
 pub(crate) use end_hook::EndHook;
 pub(crate) use node_ledger::{NodeLedger, NodeReservation, Ownership, Place, SearchScope};
 pub(super) use recipe_state::RecipeState;

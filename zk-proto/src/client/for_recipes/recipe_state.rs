@@ -30,6 +30,8 @@ pub(in crate::client) struct RecipeState {
     /// Each active bulk job, such as a cache load, holds a clone. The reference count thus shows
     /// how many are running.
     pub(super) job_counter: Option<Arc<()>>,
+    /// Each [`UnsentWrite`](super::counts::UnsentWrite) holds a clone.
+    pub(super) unsent_writes: Option<Arc<()>>,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,
     /// The thread of each [step](super::steps) in progress.
@@ -47,6 +49,10 @@ pub(in crate::client) struct RecipeState {
 impl RecipeState {
     pub(in crate::client) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
         self.counts.add_to_metrics(self.refusals.add_to_metrics(metrics))
+    }
+
+    pub(in crate::client) fn unsent_writes(&self) -> usize {
+        self.unsent_writes.as_ref().map_or(0, |counter| Arc::strong_count(counter) - 1)
     }
 }
 

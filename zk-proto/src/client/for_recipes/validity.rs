@@ -10,9 +10,8 @@
 //! runs its timers. A lapse stays recorded when a newer confirmation arrives: the program may
 //! already have acted on the loss, and the guard's task may run only after the reconnect.
 //!
-//! This needs the runtime's [clock](crate::client::Driver::set_clock). Without it, nothing is
-//! recorded, and a guard learns of the lapse only from its task, which waits in
-//! `sleep_until_lapse`.
+//! This uses the runtime's [clock](crate::client::Driver::with_clock), which a client has while its
+//! driver runs.
 //!
 //! A guard ignores lapses from before it was acquired. For that, its task passes
 //! `confirmed_when_held`: the time of the latest confirmation when the guard became held.
@@ -76,12 +75,6 @@ impl Client {
             valid_until: session.announced_valid_until().unwrap_or(state.now()),
             last_lapsed_confirmation: state.recipes.lapses.last_lapsed_confirmation,
         }
-    }
-
-    /// Returns the present time by the runtime's clock, or else the driver's time.
-    pub(crate) fn clock_time(&self) -> Instant {
-        let state = self.session_ref.shared.lock();
-        state.recipes.lapses.clock.as_ref().map_or_else(|| state.now(), |clock| clock())
     }
 
     /// Returns whether the latest confirmation has lapsed by the runtime's clock. Records nothing.

@@ -29,9 +29,9 @@ use self::{
     net::{FrozenClockIo, Net},
     server::{ServerOptions, serve},
 };
-use super::{Builder, Client, Error, drive};
+use super::{Builder, Client, ErrorKind, drive};
 use crate::{
-    Config,
+    Config, Instant,
     session::{End, WatchedEventKind},
 };
 
@@ -66,7 +66,7 @@ fn run(builder: Builder, options: ServerOptions, callers: impl FnOnce(Client)) -
     });
     let driving = thread::spawn({
         let net = net.clone();
-        move || future::block_on(drive(driver, FrozenClockIo(net)))
+        move || future::block_on(drive(driver.with_clock(|| Instant::ORIGIN), FrozenClockIo(net)))
     });
     callers(client);
     assert_eq!(driving.join().unwrap(), End::Closed);
@@ -204,7 +204,7 @@ fn an_event_precedes_the_reply_to_the_write_that_caused_it() {
     in_many_schedules(|| {
         run(builder(), ServerOptions::default(), |client| {
             in_threads(client, 2, |client, path| {
-                let (_, _, mut watcher) = wait(client.get_data(path).watch()).unwrap();
+                let (_, _, watcher) = wait(client.get_data(path).watch()).unwrap();
                 wait(client.set_data(path, b"")).unwrap();
                 let event = poll_once(pin!(watcher.changed())).expect("the event should arrive before the reply");
                 assert_eq!(event.unwrap().kind, WatchedEventKind::NodeDataChanged);
@@ -217,7 +217,7 @@ fn an_event_precedes_the_reply_to_the_write_that_caused_it() {
 fn a_write_by_one_thread_wakes_the_watcher_in_another() {
     in_many_schedules(|| {
         run(builder(), ServerOptions::default(), |client| {
-            let (_, _, mut watcher) = wait(client.get_data("/shared").watch()).unwrap();
+            let (_, _, watcher) = wait(client.get_data("/shared").watch()).unwrap();
             let other = client.clone();
             let writer = thread::spawn(move || wait(other.set_data("/shared", b"")).map(|_| ()));
             // The watcher keeps the session open.
@@ -237,10 +237,9 @@ fn no_caller_waits_for_ever_after_a_lost_connection() {
         // The server disconnects once, instead of answering the third request.
         run(Builder::from_config(config), ServerOptions { disconnect_at_request: Some(3) }, |client| {
             in_threads(client, 3, |client, path| {
-                assert_eq!(wait(client.get_data(path).resend()).unwrap().0, path);
-                match wait(client.set_data(path, b"")) {
-                    Ok(_) | Err(Error::Lost) => {}
-                    Err(error) => panic!("{error}"),
+                assert_eq!(wait(client.get_data(path)).unwrap().0, path);
+                if let Err(error) = wait(client.set_data(path, b"")) {
+                    assert_eq!(*error.kind(), ErrorKind::Lost, "{error}");
                 }
             });
         });

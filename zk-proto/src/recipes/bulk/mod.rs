@@ -19,7 +19,7 @@ use futures_core::Stream;
 
 use super::support::{backoff::throttling_delay, futures::join_all, write_budget::WriteBudget};
 use crate::{
-    client::{Call, Client, Error},
+    client::{Call, Client, Error, ErrorKind},
     code::ErrorCode,
     path,
     request::{Multi, Op, OpResult},
@@ -73,16 +73,16 @@ const MAX_OPERATIONS: usize = 1000;
 ///
 /// * **an operation fails**: its transaction is sent again as single requests, all queued
 ///   together. That costs as much as single calls
-/// * **connection lost before the reply**: [`Error::Lost`] for up to 1,000 operations; the rest are
-///   sent on the next connection. The transaction's size may have caused the disconnect, so the
+/// * **connection lost before the reply**: [`ErrorKind::Lost`] for up to 1,000 operations; the rest
+///   are sent on the next connection. The transaction's size may have caused the disconnect, so the
 ///   client sends one request per operation for a minute after it has lost a transaction
 /// * **the server throttles**: the operations are resent after a back-off, until the [time
 ///   limit](Self::request_timeout) if there is one. A throttled operation that was sent as its own
 ///   request may then be applied after later operations; so may the operations that failed because
 ///   they depended on it. But if a later operation was already applied to the same node, an
 ///   ancestor or a descendant, the throttled operation fails with `ThrottledOp` instead
-/// * **session expired**: [`Error::Ended`] for the operations in flight; the rest are sent in the
-///   next session
+/// * **session expired**: [`ErrorKind::Ended`] for the operations in flight; the rest are sent in
+///   the next session
 /// * **the stream is dropped**: up to 1,000 operations may have been applied without a result
 /// * **the program [blocks](crate::recipes#blocking) the driver**: calls wait, and the session can
 ///   expire
@@ -100,7 +100,7 @@ const MAX_OPERATIONS: usize = 1000;
 /// large one. Two limits remain:
 ///
 /// * **A session's ephemeral paths are limited** to about 2 MiB, such as 22,000 paths of 90 bytes.
-///   Further creates fail with [`Error::TooManyEphemerals`]. Spread more nodes over several
+///   Further creates fail with [`ErrorKind::TooManyEphemerals`]. Spread more nodes over several
 ///   sessions.
 /// * **A transaction can exceed a hard quota.** Servers check each operation against the usage
 ///   before the transaction, so a transaction of 1,000 creates succeeds despite a quota of 10
@@ -137,8 +137,8 @@ impl<'a, I: Iterator<Item = Op<'a>>> BulkWrites<'a, I> {
     }
 
     /// Limits the time of each request. When one takes longer, its operations fail with
-    /// [`Error::TimedOut`], or with `ThrottledOp` if it was throttled for so long, and the stream
-    /// continues with the remaining operations. Time spent waiting for the stream's earlier
+    /// [`ErrorKind::TimedOut`], or with `ThrottledOp` if it was throttled for so long, and the
+    /// stream continues with the remaining operations. Time spent waiting for the stream's earlier
     /// requests does not count.
     pub fn request_timeout(mut self, limit: Duration) -> Self {
         self.writer.timeout = Some(limit);
@@ -278,7 +278,7 @@ impl Writer {
                 break error;
             }
         };
-        if error == Error::Lost {
+        if error == ErrorKind::Lost.into() {
             self.client.suspend_write_combining();
         }
         Some(vec![Err(error); ops.len()])
@@ -307,7 +307,11 @@ impl Writer {
     ) -> impl Future<Output = Vec<Outcome>> + Send + 'a {
         let calls: Vec<_> = ops.into_iter().map(|op| self.multi(slice::from_ref(op)).into_future()).collect();
         async move {
-            join_all(calls).await.into_iter().map(|result| result.map_err(single_error).map(single_result)).collect()
+            join_all(calls)
+                .await
+                .into_iter()
+                .map(|result| result.map_err(Error::into_single).map(single_result))
+                .collect()
         }
     }
 
@@ -379,23 +383,15 @@ fn affected_node<'a>(op: &'a Op<'_>) -> &'a str {
 
 /// Returns whether the request was not applied, because the server or the client is too busy.
 fn is_busy(error: &Error) -> bool {
-    matches!(error, Error::Server(ErrorCode::ThrottledOp) | Error::Full)
+    matches!(error.kind(), ErrorKind::Server(ErrorCode::ThrottledOp) | ErrorKind::Full)
 }
 
 /// Returns whether a single operation may have caused the failure, so that the others can succeed
 /// without it.
 fn may_be_caused_by_one_op(error: &Error) -> bool {
-    error.is_certainly_not_applied() && !is_busy(error) && !matches!(error, Error::TimedOut { .. })
+    error.is_certainly_not_applied() && !is_busy(error) && !matches!(error.kind(), ErrorKind::TimedOut { .. })
 }
 
 fn single_result(results: Vec<OpResult>) -> OpResult {
     results.into_iter().next().expect("a multi has a result for each operation")
-}
-
-/// Unwraps the error of a `multi` that has only one operation.
-fn single_error(error: Error) -> Error {
-    match error {
-        Error::Multi(failure) => Error::Server(failure.error),
-        error => error,
-    }
 }

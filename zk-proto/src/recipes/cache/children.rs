@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     Zxid,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     path,
     recipes::support::{cleanup::child, wakers::Wait},
 };
@@ -33,7 +33,7 @@ use crate::{
 /// loop {
 ///     println!("{} members", view.len());
 ///     for (name, member) in view.iter() {
-///         println!("{name}: {:?}", member.data);
+///         println!("{name}: {:?}", member?.data);
 ///     }
 ///     view = cache.changed(&view).await?;
 /// }
@@ -58,7 +58,7 @@ use crate::{
 /// * **Connection lost:** the cache keeps its last view. The view is
 ///   [stale](ChildrenView::is_stale) until the cache has checked all children again.
 /// * **Session expired:** the same. The cache reads and watches the children in the next session.
-/// * **Last clone dropped:** the cache removes its watches from the server.
+/// * **Last clone and event stream dropped:** the cache removes its watches from the server.
 ///
 /// Refused reads and [other failures](super::TreeCache#other-failures) are handled as in
 /// `TreeCache`.
@@ -94,7 +94,7 @@ impl ChildrenCache {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Invalid`] if the path is not valid.
+    /// Returns [`ErrorKind::Invalid`] if the path is not valid.
     pub fn new(client: &Client, parent: &str) -> Result<Self, Error> {
         path::validate(parent)?;
         Ok(Self::start(client, Scope::children_of(parent.into())))
@@ -108,7 +108,7 @@ impl ChildrenCache {
     ///
     /// # Errors
     ///
-    /// Returns [`Error::Invalid`] if the path is not valid.
+    /// Returns [`ErrorKind::Invalid`] if the path is not valid.
     pub fn without_data(client: &Client, parent: &str) -> Result<Self, Error> {
         path::validate(parent)?;
         Ok(Self::start(client, Scope { keeps_data: false, ..Scope::children_of(parent.into()) }))
@@ -126,25 +126,31 @@ impl ChildrenCache {
     }
 
     /// Returns the cached child with this name, if there is one.
-    pub fn get(&self, name: &str) -> Option<Arc<CachedNode>> {
-        self.0.shared.with(|state| state.mirror.get(&child(self.path(), name)).cloned())
+    ///
+    /// # Errors
+    ///
+    /// As [`snapshot`](Self::snapshot) and [`ChildrenView::get`].
+    pub fn get(&self, name: &str) -> Result<Option<Arc<CachedNode>>, Error> {
+        self.0.get(&child(self.path(), name)).map_err(self.0.at("ChildrenCache::get"))
     }
 
-    /// Returns the current view. Until the cache has loaded, the view looks empty or lacks children:
-    /// see [`is_initialized`](ChildrenView::is_initialized).
+    /// Returns the last view, without waiting. It may be [stale](ChildrenView::is_stale), or lack
+    /// the latest writes.
     ///
     /// The first call builds a map of all children. Later views share the unchanged entries.
+    ///
+    /// # Errors
+    ///
+    /// Fails until the cache has loaded: with the error of the load, or else with
+    /// [`ErrorKind::NotLoaded`].
     #[doc(alias = "current", alias = "get_current_data")]
     #[doc(alias = "getCurrentData")]
-    pub fn snapshot(&self) -> ChildrenView {
-        self.view(self.0.shared.view())
+    pub fn snapshot(&self) -> Result<ChildrenView, Error> {
+        Ok(self.view(self.0.snapshot().map_err(self.at("ChildrenCache::snapshot"))?))
     }
 
-    /// Waits until the cache has read all children, initially or again after a reconnect, and
-    /// returns the view.
-    ///
-    /// Otherwise it returns at once, so the view may lack the latest writes, even this client's
-    /// own. [`caught_up`](Self::caught_up) waits for them.
+    /// Returns a view that is as new as every reply that this client has received.
+    /// [`TreeCache::synced`](super::TreeCache::synced) says what it waits for.
     ///
     /// The view is a snapshot: keep the cache to get later ones. This method is cancel safe.
     ///
@@ -155,7 +161,7 @@ impl ChildrenCache {
     /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ChildrenView, Error> {
-        Ok(self.view(self.0.synced().await?))
+        Ok(self.view(self.0.synced().await.map_err(self.at("ChildrenCache::synced"))?))
     }
 
     /// Returns a view that shows every write that any client had completed before this call.
@@ -165,7 +171,7 @@ impl ChildrenCache {
     ///
     /// As [`synced`](Self::synced). Also fails on a read-only server, and at the `request_timeout`.
     pub async fn caught_up(&self) -> Result<ChildrenView, Error> {
-        Ok(self.view(self.0.caught_up().await?))
+        Ok(self.view(self.0.caught_up().await.map_err(self.at("ChildrenCache::caught_up"))?))
     }
 
     /// Waits until the view differs from `known`, and returns the new view.
@@ -177,7 +183,28 @@ impl ChildrenCache {
     ///
     /// Fails if the client has ended, because the view can no longer change.
     pub async fn changed(&self, known: &ChildrenView) -> Result<ChildrenView, Error> {
-        Ok(self.view(self.0.shared.wait_for_newer(&known.view, &self.0.client).await?))
+        Ok(self.view(
+            self.0
+                .shared
+                .wait_for_newer(&known.view, &self.0.client)
+                .await
+                .map_err(self.at("ChildrenCache::changed"))?,
+        ))
+    }
+
+    /// Returns the current view, even if the cache has not loaded.
+    pub(in crate::recipes) fn latest(&self) -> ChildrenView {
+        self.view(self.0.shared.view())
+    }
+
+    /// As [`synced`](Self::synced), but does not wait for the pending reads of a view that is not
+    /// stale.
+    pub(in crate::recipes) async fn complete_view(&self) -> Result<ChildrenView, Error> {
+        Ok(self.view(self.0.complete_view().await?))
+    }
+
+    pub(in crate::recipes) fn at(&self, operation: &'static str) -> impl FnOnce(Error) -> Error {
+        self.0.at(operation)
     }
 
     /// Returns the waker registration for [`poll_changed`](Self::poll_changed).
@@ -215,13 +242,14 @@ impl ChildrenCache {
     ///
     /// The same as for [`synced`](Self::synced).
     pub async fn settled(&self, quiet: Duration) -> Result<ChildrenView, Error> {
+        let at = || self.at("ChildrenCache::settled");
         loop {
-            let view = self.synced().await?;
-            match self.0.client.timeout(quiet, self.membership_changed(&view)).await {
-                Err(Error::TimedOut { .. }) => return Ok(self.snapshot()),
+            let view = self.synced().await.map_err(at())?;
+            match self.0.client.limit_time(quiet, self.membership_changed(&view)).await {
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => return Ok(self.latest()),
                 // The children have changed, so the quiet period restarts.
                 Ok(Ok(())) => {}
-                Ok(Err(error)) | Err(error) => return Err(error),
+                Ok(Err(error)) | Err(error) => return Err(at()(error)),
             }
         }
     }
@@ -254,7 +282,7 @@ impl ChildrenCache {
     /// Returns a stream that reports all current children as added, and then reports changes.
     #[doc(alias = "add_listener", alias = "getListenable")]
     pub fn events(&self) -> CacheEvents {
-        CacheEvents::new(&self.0.shared, self.0.client.budget())
+        CacheEvents::new(self.0.clone())
     }
 
     fn view(&self, view: Arc<CacheView>) -> ChildrenView {
@@ -270,12 +298,17 @@ impl fmt::Debug for ChildrenCache {
 
 impl ChildrenView {
     /// Returns the child with this name, if the view contains it.
-    pub fn get(&self, name: &str) -> Option<&Arc<CachedNode>> {
+    ///
+    /// # Errors
+    ///
+    /// Fails if the client cannot read that child.
+    pub fn get(&self, name: &str) -> Result<Option<&Arc<CachedNode>>, Error> {
         self.view.get(&child(&self.parent, name))
     }
 
-    /// Returns all children with their names, sorted by name.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &Arc<CachedNode>)> {
+    /// Returns all children with their names, sorted by name. A child that the client cannot read
+    /// is listed with its error, and counts in all other methods.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, Result<&Arc<CachedNode>, Error>)> {
         self.view.iter().map(|(path, node)| (path::name(path), node))
     }
 
@@ -299,11 +332,6 @@ impl ChildrenView {
         self.view.has_root()
     }
 
-    /// Returns whether the cache has finished its initial load of all children.
-    pub fn is_initialized(&self) -> bool {
-        self.view.is_initialized()
-    }
-
     /// Returns whether the view may be out of date. [`CacheView::is_stale`] lists the cases.
     pub fn is_stale(&self) -> bool {
         self.view.is_stale()
@@ -315,9 +343,9 @@ impl ChildrenView {
         self.view.synced()
     }
 
-    /// Returns the path and error of each child that the client cannot read.
-    pub fn errors(&self) -> impl Iterator<Item = (&str, &Error)> {
-        self.view.errors().iter().map(|(path, error)| (&**path, error))
+    /// Returns the view with full paths, and with what only recipes may see.
+    pub(in crate::recipes) fn tree(&self) -> &CacheView {
+        &self.view
     }
 
     /// Returns the path of a child.
@@ -334,7 +362,7 @@ impl ChildrenView {
     /// Returns whether both views have the same child of that name, or both have none. Ignores its
     /// data.
     fn has_same_child(&self, name: &str, other: &Self) -> bool {
-        let created = |view: &Self| view.get(name).map(|node| node.stat.czxid);
+        let created = |view: &Self| view.get(name).map(|node| node.map(|node| node.stat.czxid));
         created(self) == created(other)
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{CachedNode, ChildrenCache, ChildrenView};
-use crate::recipes::support::persistent_map::PersistentMap;
+use crate::{client::Error, recipes::support::persistent_map::PersistentMap};
 
 /// Decoded values, sorted by node name. Clones share the unchanged entries.
 pub(crate) type Values<T> = PersistentMap<T>;
@@ -28,8 +28,8 @@ impl<T> Default for Decoded<T> {
 impl<T: Clone> Decoded<T> {
     /// Returns the values of a view.
     ///
-    /// `decode` gets a child's name, its node, and the previous value for that name. If it returns
-    /// `None`, the child is left out.
+    /// `decode` gets a child's name, its node or error, and the previous value for that name. If it
+    /// returns `None`, the child is left out.
     ///
     /// If the cache cannot tell which children have changed, `decode` is called for all of them.
     /// For an unchanged child, it may return the previous value.
@@ -37,12 +37,12 @@ impl<T: Clone> Decoded<T> {
         &self,
         cache: &ChildrenCache,
         view: &ChildrenView,
-        decode: impl Fn(&str, &CachedNode, Option<&T>) -> Option<T>,
+        decode: impl Fn(&str, Result<&Arc<CachedNode>, Error>, Option<&T>) -> Option<T>,
     ) -> Values<T> {
         let mut latest = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let previous = latest.as_ref().map(|latest| &latest.values);
         // Returns a child's entry for the new map. Reuses the previous map's key, if there is one.
-        let decode_entry = |name: &str, node: &CachedNode| -> Option<(Arc<str>, T)> {
+        let decode_entry = |name: &str, node: Result<&Arc<CachedNode>, Error>| -> Option<(Arc<str>, T)> {
             match previous.and_then(|previous| previous.get_key_value(name)) {
                 Some((key, old_value)) => decode(name, node, Some(old_value)).map(|value| (key.clone(), value)),
                 None => decode(name, node, None).map(|value| (name.into(), value)),
@@ -53,7 +53,7 @@ impl<T: Clone> Decoded<T> {
         let values = if let (Some(previous), Some(changed_names)) = (previous, &changed_names) {
             let mut updated = previous.clone();
             for name in changed_names {
-                match view.get(name).and_then(|node| decode_entry(name, node)) {
+                match view.get(name).transpose().and_then(|node| decode_entry(name, node)) {
                     Some((key, value)) => updated.insert(key, value),
                     None => _ = updated.remove(name),
                 }

@@ -28,8 +28,12 @@
 //! # What every cache guarantees
 //!
 //! * Each cached node is in a state that the server had at some time.
-//! * A view may lack the latest writes, even this client's own. Only a view from
-//!   [`caught_up`](TreeCache::caught_up) shows them all.
+//! * A local read, such as `snapshot` or `get`, fails until the cache has loaded. Afterwards it
+//!   returns the last view, which may lack the latest writes.
+//! * A view from [`synced`](TreeCache::synced) is as new as every reply that this client has
+//!   received. One from [`caught_up`](TreeCache::caught_up) has the writes of all clients.
+//! * A node that the client cannot read is an `Err` in its own place. Only an error of the root
+//!   fails the load.
 //! * A cache may skip intermediate states. It returns to an older state only if the servers do.
 //! * While the client is disconnected, and after the client has ended, a cache keeps its last view
 //!   and marks it as *stale*, which means possibly out of date.
@@ -59,6 +63,7 @@ mod periodic_check;
 mod quarantine;
 mod shared;
 mod tree;
+mod unreadable;
 mod view;
 mod watches;
 
@@ -69,6 +74,7 @@ pub use mirror::nodes::CachedNode;
 pub use node::{NodeCache, NodeState, NodeView};
 pub use shared::CacheEvent;
 pub use tree::{TreeCache, TreeCacheBuilder};
+pub(crate) use unreadable::Unreadable;
 pub use view::CacheView;
 
 /// The approximate size of an `exists` request and its reply.

@@ -1,7 +1,7 @@
 //! Keeps a cache from retrying reads that cause a disconnect, as an oversized reply does.
 //!
 //! Suppose that the reply to `getData` of `/big` breaks every connection. The session detects that,
-//! and fails the read with [`Error::LostRepeatedly`]. But a cache rereads its nodes after each
+//! and fails the read with [`ErrorKind::LostRepeatedly`]. But a cache rereads its nodes after each
 //! reconnect, so it would break the next connection too.
 //!
 //! `Quarantine` therefore suspends that read. In its place the cache sends an `exists`, called a
@@ -15,7 +15,7 @@ use super::mirror::{
 };
 use crate::{
     Instant,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     recipes::support::backoff::{Backoff, jittered},
 };
 
@@ -50,9 +50,11 @@ impl Quarantine {
     /// node is deleted.
     pub(super) fn handle_answer(&mut self, client: &Client, pending: &PendingRead, answer: &Answer) {
         let PendingRead { path, read_kind, .. } = pending;
-        if let Answer::Refused(error @ Error::LostRepeatedly { .. }) = answer {
-            self.suspend(client, pending, error);
-            return;
+        match answer {
+            Answer::Refused(error) if matches!(error.kind(), ErrorKind::LostRepeatedly { .. }) => {
+                return self.suspend(client, pending, error);
+            }
+            _ => {}
         }
         let Some(read) = self.0.get(path) else { return };
         let should_forget = match answer {

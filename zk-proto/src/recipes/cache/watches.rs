@@ -2,27 +2,22 @@
 //!
 //! As in `FuturesUnordered`, each watch has its own waker, which queues that watch for a poll.
 
-use core::{
-    pin::Pin,
-    task::{Context, Poll, Waker, ready},
-};
+use core::task::{Context, Poll, Waker, ready};
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::Wake,
 };
 
-use futures_core::Stream;
-
 use super::mirror::reads::ReadKind;
-use crate::client::Watcher;
+use crate::client::OneShotWatcher;
 
 /// The node and kind of a watch.
 type WatchKey = (Arc<str>, ReadKind);
 
 #[derive(Debug, Default)]
 pub(super) struct Watches {
-    watchers: BTreeMap<WatchKey, Watcher>,
+    watchers: BTreeMap<WatchKey, OneShotWatcher>,
     ready: Arc<ReadyQueue>,
 }
 
@@ -75,7 +70,7 @@ impl Wake for WatchWaker {
 
 impl Watches {
     /// Adds a watch, in place of an earlier one.
-    pub(super) fn insert(&mut self, path: Arc<str>, read_kind: ReadKind, watcher: Watcher) {
+    pub(super) fn insert(&mut self, path: Arc<str>, read_kind: ReadKind, watcher: OneShotWatcher) {
         self.watchers.insert((path.clone(), read_kind), watcher);
         // The first poll registers the waker.
         self.ready.push((path, read_kind));
@@ -100,11 +95,11 @@ impl Watches {
             // The watch may have been removed since it was queued.
             let Some(watcher) = self.watchers.get_mut(&key) else { continue };
             let waker = Waker::from(Arc::new(WatchWaker { key: key.clone(), ready: self.ready.clone() }));
-            let Poll::Ready(event) = Pin::new(watcher).poll_next(&mut Context::from_waker(&waker)) else { continue };
+            let Poll::Ready(event) = watcher.poll_event(&mut Context::from_waker(&waker)) else { continue };
             self.watchers.remove(&key);
             // A watch that has ended with its session needs no reaction: the next session begins
             // with a read of all nodes.
-            if let Some(Ok(_)) = event {
+            if event.is_ok() {
                 return Poll::Ready(key);
             }
         }

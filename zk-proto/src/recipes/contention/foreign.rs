@@ -12,7 +12,7 @@ use core::cell::Cell;
 use super::{Contender, ContenderQueue, Number};
 use crate::{
     SessionId,
-    client::{Error, for_recipes::Skip},
+    client::{Error, ErrorKind, for_recipes::Skip},
     code::ErrorCode,
     recipes::support::{
         cleanup::child,
@@ -154,7 +154,9 @@ impl ContenderQueue {
         let names =
             match retry_in_any_session(&self.client, || self.client.get_children(&path).expect_acl_error()).await {
                 Ok((names, _)) => names,
-                Err(Error::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => return Ok(None),
+                Err(error) if matches!(error.kind(), ErrorKind::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => {
+                    return Ok(None);
+                }
                 Err(error) => return Err(error),
             };
         for lease in names.iter().filter(is_lease).map(|name| format!("leases/{name}")) {
@@ -170,7 +172,7 @@ impl ContenderQueue {
         let path = child(&self.path, name);
         match retry_in_any_session(&self.client, || self.client.exists(&path).expect_acl_error()).await {
             Ok(stat) => Ok(stat.is_some_and(|stat| stat.ephemeral_owner != SessionId::NONE && is_ahead(&stat))),
-            Err(Error::Server(ErrorCode::NoAuth)) => Ok(true),
+            Err(error) if error.is_server_code(ErrorCode::NoAuth) => Ok(true),
             Err(error) => Err(error),
         }
     }
@@ -184,16 +186,16 @@ impl ContenderQueue {
         Box::pin(async move {
             self.sighting.record_foreign(self.foreign_error(name));
             let limit = session_timeout_once_connected(&self.client).await.unwrap_or_default();
-            match self.client.timeout(limit, self.wait_for_change(own.session(), name)).await {
+            match self.client.limit_time(limit, self.wait_for_change(own.session(), name)).await {
                 Ok(changed) => changed.map(|_| true),
-                Err(Error::TimedOut { .. }) => Ok(false),
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => Ok(false),
                 Err(error) => Err(error),
             }
         })
     }
 
     pub(super) fn foreign_error(&self, name: &str) -> Error {
-        Error::ForeignContender { node: child(&self.path, name).into() }
+        ErrorKind::ForeignContender { node: child(&self.path, name).into() }.into()
     }
 }
 

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::{
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     session::State,
 };
 
@@ -34,20 +34,20 @@ impl Sighting {
     }
 
     /// Waits for `future` for at most `limit`. Then returns `None` if the call has seen a rival.
-    /// Otherwise it fails, with [`Error::TimedOut`] unless it has seen a foreign contender.
+    /// Otherwise it fails, with [`ErrorKind::TimedOut`] unless it has seen a foreign contender.
     pub(crate) async fn timeout_or_none<T, E: From<Error>>(
         &self,
         client: &Client,
         limit: Duration,
         future: impl Future<Output = Result<T, E>>,
     ) -> Result<Option<T>, E> {
-        let error = match client.timeout(limit, future).await {
+        let error = match client.limit_time(limit, future).await {
             Ok(result) => return result.map(Some),
             Err(error) => error,
         };
         // After so long an outage, the rival's session may have expired too.
         let is_cut_off = matches!(client.state(), State::PresumedLost | State::Connecting);
-        match self.replace(None).filter(|_| matches!(error, Error::TimedOut { .. }) && !is_cut_off) {
+        match self.replace(None).filter(|_| matches!(error.kind(), ErrorKind::TimedOut { .. }) && !is_cut_off) {
             Some(Seen::Rival) => Ok(None),
             Some(Seen::Foreign(error)) => Err(error.into()),
             None => Err(error.into()),

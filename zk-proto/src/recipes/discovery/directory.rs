@@ -5,20 +5,19 @@
 
 use std::{
     cell::OnceCell,
-    collections::BTreeMap,
     fmt,
     ops::{Bound, Deref},
-    sync::{Arc, OnceLock},
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
-use super::{InstanceError, ServiceInstance, down::Identity};
+use super::{ServiceInstance, down::Identity};
 use crate::{
     Zxid,
     client::{Client, Error, for_recipes::Skip},
     recipes::{
         cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
-        support::{report::Report, revision::Revision, wakers::Wait},
+        support::{change::is_placeholder, report::Report, revision::Revision, wakers::Wait},
     },
 };
 
@@ -74,29 +73,34 @@ impl DiscoveredInstance {
 #[derive(Clone, Debug)]
 pub struct ServiceView {
     nodes: Values<Arc<Node>>,
-    /// The result of `unreadable()`, computed at its first call.
-    unreadable: Arc<OnceLock<BTreeMap<Arc<str>, InstanceError>>>,
     children: ChildrenView,
 }
 
-/// A child of the service's node: the decoded instance, or why decoding failed.
+/// A child of the service's node: the decoded instance, or why reading or decoding failed.
 #[derive(Debug)]
 struct Node {
-    /// The `Stat` fields that change when the node is written or recreated.
-    revision: Revision,
-    instance: Result<Arc<DiscoveredInstance>, InstanceError>,
+    /// The `Stat` fields that change when the node is written or recreated. `None` if it is
+    /// unreadable.
+    revision: Option<Revision>,
+    instance: Result<Arc<DiscoveredInstance>, Error>,
 }
 
 impl Node {
     /// Decodes `node`, or reuses the previous result, `known`, if the node is unchanged.
-    fn decode(name: &str, node: &CachedNode, known: Option<&Arc<Self>>) -> Arc<Self> {
-        let revision = Revision::of(&node.stat);
+    fn decode(children: &ChildrenView, name: &str, node: &CachedNode, known: Option<&Arc<Self>>) -> Arc<Self> {
+        let revision = Some(Revision::of(&node.stat));
         if let Some(same) = known.filter(|known| known.revision == revision) {
             return same.clone();
         }
-        let parsed = ServiceInstance::from_json(&node.data);
-        let discovered = |instance| DiscoveredInstance { instance, node: name.to_string(), created: node.stat.czxid };
-        Arc::new(Self { revision, instance: parsed.map(|instance| Arc::new(discovered(instance))) })
+        let instance = match ServiceInstance::from_json(&node.data) {
+            Ok(instance) => Ok(Arc::new(DiscoveredInstance { instance, node: name.into(), created: node.stat.czxid })),
+            Err(error) => Err(Error::from(error).at("decode", &children.path(name))),
+        };
+        Arc::new(Self { revision, instance })
+    }
+
+    fn is_invalid(&self) -> bool {
+        self.revision.is_some() && self.instance.is_err()
     }
 }
 
@@ -113,17 +117,25 @@ impl ServiceDirectory {
         &self.cache
     }
 
-    /// Returns the current view. Until the directory has loaded, the view looks empty or lacks
-    /// instances: see [`is_initialized`](ServiceView::is_initialized).
-    pub fn snapshot(&self) -> ServiceView {
-        self.view(self.cache.snapshot())
+    /// Returns the current view, even if the directory has not loaded.
+    pub(super) fn latest(&self) -> ServiceView {
+        self.view(self.cache.latest())
     }
 
-    /// Waits until all instances were read: for the first time, or again after a lost connection.
-    /// Returns the view. This method is cancel safe.
+    /// Returns the last view, without waiting. It may be [stale](ServiceView::is_stale), or lack
+    /// the latest writes.
     ///
-    /// Otherwise it returns at once, so the view may lack the latest writes.
-    /// [`caught_up`](Self::caught_up) waits for them.
+    /// # Errors
+    ///
+    /// Fails until the directory has loaded: with the error of the load, or else with
+    /// [`ErrorKind::NotLoaded`](crate::ErrorKind::NotLoaded).
+    pub fn snapshot(&self) -> Result<ServiceView, Error> {
+        Ok(self.view(self.cache.snapshot().map_err(self.cache.at("ServiceDirectory::snapshot"))?))
+    }
+
+    /// Returns a view that is as new as every reply that this client has received.
+    /// [`TreeCache::synced`](crate::recipes::TreeCache::synced) says what it waits for. This method
+    /// is cancel safe.
     ///
     /// The view is a snapshot. Keep this handle to get later ones.
     ///
@@ -134,7 +146,7 @@ impl ServiceDirectory {
     /// [retry](crate::recipes#when-the-server-refuses).
     #[doc(alias = "ready")]
     pub async fn synced(&self) -> Result<ServiceView, Error> {
-        Ok(self.view(self.cache.synced().await?))
+        Ok(self.view(self.cache.synced().await.map_err(self.cache.at("ServiceDirectory::synced"))?))
     }
 
     /// Returns a view that shows every write that any client had completed before this call.
@@ -144,7 +156,7 @@ impl ServiceDirectory {
     ///
     /// As [`synced`](Self::synced). Also fails on a read-only server, and at the `request_timeout`.
     pub async fn caught_up(&self) -> Result<ServiceView, Error> {
-        Ok(self.view(self.cache.caught_up().await?))
+        Ok(self.view(self.cache.caught_up().await.map_err(self.cache.at("ServiceDirectory::caught_up"))?))
     }
 
     /// Waits until the view differs from `known`, and returns it. This method is cancel safe.
@@ -153,7 +165,7 @@ impl ServiceDirectory {
     ///
     /// When the client has ended, so the view cannot change any more.
     pub async fn changed(&self, known: &ServiceView) -> Result<ServiceView, Error> {
-        Ok(self.view(self.cache.changed(&known.children).await?))
+        Ok(self.view(self.cache.changed(&known.children).await.map_err(self.cache.at("ServiceDirectory::changed"))?))
     }
 
     /// As [`changed`](Self::changed), for a stream. Returns `None` when the client has ended.
@@ -174,12 +186,16 @@ impl ServiceDirectory {
     }
 
     fn view(&self, children: ChildrenView) -> ServiceView {
-        // A node without data gets no warning, because it may just be the parent of other nodes.
-        let is_invalid = |node: &Arc<Node>| matches!(node.instance, Err(InstanceError::Json(_)));
         let newly_invalid = OnceCell::new();
         let nodes = self.decoded.values(&self.cache, &children, |name, node, known| {
-            let decoded = Node::decode(name, node, known);
-            if is_invalid(&decoded) && !known.is_some_and(is_invalid) {
+            let node = match node {
+                // It may just be the parent of other nodes.
+                Ok(node) if is_placeholder(&node.data, &node.stat) => return None,
+                Ok(node) => node,
+                Err(error) => return Some(Arc::new(Node { revision: None, instance: Err(error) })),
+            };
+            let decoded = Node::decode(&children, name, node, known);
+            if decoded.is_invalid() && !known.is_some_and(|known| known.is_invalid()) {
                 newly_invalid.get_or_init(|| children.path(name));
             }
             Some(decoded)
@@ -190,7 +206,7 @@ impl ServiceDirectory {
                 Report::NotAnInstance.emit(&self.client, path);
             }
         }
-        ServiceView { nodes, unreadable: Arc::default(), children }
+        ServiceView { nodes, children }
     }
 }
 
@@ -202,7 +218,16 @@ impl fmt::Debug for ServiceDirectory {
 
 impl ServiceView {
     /// Returns all instances, including disabled ones, sorted by the names of their nodes.
-    pub fn iter(&self) -> impl Iterator<Item = &Arc<DiscoveredInstance>> {
+    ///
+    /// A node that the client cannot read is listed with that error, and one that contains no
+    /// instance with [`ErrorKind::NotAValue`](crate::ErrorKind::NotAValue). An empty node that was
+    /// never written is left out.
+    pub fn iter(&self) -> impl Iterator<Item = Result<&Arc<DiscoveredInstance>, Error>> {
+        self.nodes.values().map(|node| node.instance.as_ref().map_err(Error::clone))
+    }
+
+    /// Returns the instances of [`iter`](Self::iter), without the errors.
+    pub(super) fn instances(&self) -> impl Iterator<Item = &Arc<DiscoveredInstance>> {
         self.nodes.values().filter_map(|node| node.instance.as_ref().ok())
     }
 
@@ -210,7 +235,7 @@ impl ServiceView {
         self.nodes.get(node)?.instance.as_ref().ok()
     }
 
-    /// Returns all instances as [`iter`](Self::iter) does, but starts after the name `node`, and
+    /// As [`instances`](Self::instances), but starts after the name `node`, and
     /// wraps around.
     pub(super) fn iter_after<'a>(&'a self, node: &str) -> impl Iterator<Item = &'a Arc<DiscoveredInstance>> {
         let after = self.nodes.range((Bound::Excluded(node), Bound::Unbounded));
@@ -222,38 +247,14 @@ impl ServiceView {
         self.children.is_newer_than(&other.children)
     }
 
-    /// Returns how many instances there are.
+    /// Returns how many instances there are, including unreadable and invalid ones.
     pub fn len(&self) -> usize {
-        self.iter().count()
+        self.nodes.len()
     }
 
-    /// Returns whether there are no instances.
+    /// Returns whether there are no instances, not even unreadable or invalid ones.
     pub fn is_empty(&self) -> bool {
-        self.iter().next().is_none()
-    }
-
-    /// Returns an error, by path, for each node that contains no instance or that the client may
-    /// not read. If the client may not list the instances, the error is at the service's own path.
-    ///
-    /// An instance that the client may no longer read stays in the view as it was last read.
-    pub fn unreadable(&self) -> &BTreeMap<Arc<str>, InstanceError> {
-        self.unreadable.get_or_init(|| {
-            let mut errors = BTreeMap::<Arc<str>, InstanceError>::new();
-            for (name, node) in self.nodes.iter() {
-                if let Err(error) = &node.instance {
-                    errors.insert(self.children.path(name).into(), error.clone());
-                }
-            }
-            for (path, error) in self.children.errors() {
-                errors.insert(path.into(), InstanceError::Refused(error.clone()));
-            }
-            errors
-        })
-    }
-
-    /// Returns whether all instances have been read at least once.
-    pub fn is_initialized(&self) -> bool {
-        self.children.is_initialized()
+        self.nodes.is_empty()
     }
 
     /// Returns whether the view may be outdated: there is no connection, or the client has not read

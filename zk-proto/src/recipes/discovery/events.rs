@@ -96,7 +96,7 @@ pub enum ServiceEvent {
     /// missing; [`created`](DiscoveredInstance::created) then differs.
     Changed(Arc<DiscoveredInstance>),
     /// An instance has unregistered, its session has ended, or its node
-    /// [no longer contains an instance](ServiceView::unreadable). Contains its last known state.
+    /// has become [unreadable or invalid](ServiceView::iter). Contains its last known state.
     Removed(Arc<DiscoveredInstance>),
     /// All instances are known. The first `Synced` follows the events of the initial instances;
     /// another one follows each [`Stale`](Self::Stale).
@@ -142,14 +142,14 @@ impl ServiceEvents {
 
     fn queue_instance_events(&mut self, after: &ServiceView) {
         let Some(before) = &self.previous else {
-            self.pending.extend(after.iter().cloned().map(ServiceEvent::Added));
+            self.pending.extend(after.instances().cloned().map(ServiceEvent::Added));
             return;
         };
         // Compare only the changed nodes, or all nodes if the changes are not known.
         let changed = self.directory.changes(before, after);
         let names: BTreeSet<&str> = match &changed {
             Some(names) => names.iter().map(|name| &**name).collect(),
-            None => before.iter().chain(after.iter()).map(|instance| instance.node.as_str()).collect(),
+            None => before.instances().chain(after.instances()).map(|instance| instance.node.as_str()).collect(),
         };
         let mut removals = Vec::new();
         for name in names {
@@ -190,7 +190,7 @@ impl Stream for ServiceEvents {
                 return Poll::Ready(Some(event));
             }
             let after = match &this.previous {
-                None => Some(this.directory.snapshot()),
+                None => Some(this.directory.latest()),
                 Some(previous) => ready!(this.directory.poll_changed(previous, &mut this.wait, cx)),
             };
             match after {

@@ -44,14 +44,12 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let discovery = Discovery::new(&client, "/services")?;
 /// let instance = ServiceInstance::new("search", "search-17").address("10.0.0.7").port(9000);
-/// let registration = discovery.register(&instance)?;
-/// registration.registered().await?;
+/// let registration = discovery.register(&instance)?.await?;
 ///
 /// let provider = discovery.directory("search")?.provider(Strategy::RoundRobin);
 /// provider.synced().await?;
-/// if let Some(found) = provider.pick() {
-///     println!("{:?}:{:?}", found.address, found.port);
-/// }
+/// let found = provider.pick()?;
+/// println!("{:?}:{:?}", found.address, found.port);
 ///
 /// registration.unregister().await?;
 /// # Ok(())
@@ -83,8 +81,8 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///   watching the service.
 /// * **The program [blocks](crate::recipes#blocking) the driver:** views do not change meanwhile,
 ///   and the session can expire.
-/// * **A node does not contain an instance, or the client may not read it:** a directory leaves the
-///   node out, and [reports](ServiceView::unreadable) it with the reason.
+/// * **A node does not contain an instance, or the client may not read it:** a view
+///   [lists](ServiceView::iter) the error in its place, and providers skip it.
 ///
 /// An instance that a client finds may not work: its process may have died less than a session
 /// timeout ago, or it may be cut off from callers but not ZooKeeper. Report such instances with
@@ -129,7 +127,7 @@ impl Discovery {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `base` is not a valid path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) when `base` is not a valid path.
     pub fn new(client: &Client, base: &str) -> Result<Self, Error> {
         path::validate(base)?;
         Ok(Self {
@@ -189,11 +187,12 @@ impl Discovery {
     }
 
     /// Registers an instance in the background, as soon as there is a connection.
-    /// [`ServiceRegistration::registered`] waits for that.
+    /// To wait for that, await the registration.
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when the service's name or the id cannot be part of a path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) when the service's name or the id cannot
+    /// be part of a path.
     ///
     #[doc = burst_docs!(holds_node)]
     #[doc(alias = "registerService")]
@@ -205,7 +204,7 @@ impl Discovery {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when the name cannot be part of a path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) when the name cannot be part of a path.
     #[doc(alias = "queryForInstances", alias = "serviceCacheBuilder")]
     pub fn directory(&self, service: &str) -> Result<ServiceDirectory, Error> {
         let path = self.path_of(service)?;
@@ -219,10 +218,10 @@ impl Discovery {
     /// The server's errors. A missing base path is not an error: there are no services then.
     #[doc(alias = "queryForNames")]
     pub async fn services(&self) -> Result<Vec<String>, Error> {
-        match self.client.with_request_timeout(self.client.get_children(&self.base).resend().retry_throttled()).await {
+        match self.client.with_request_timeout(self.client.get_children(&self.base).retry_throttled()).await {
             Ok((names, _)) => Ok(names.iter().map(str::to_string).collect()),
-            Err(Error::Server(crate::code::ErrorCode::NoNode)) => Ok(Vec::new()),
-            Err(error) => Err(error),
+            Err(error) if error.is_server_code(crate::code::ErrorCode::NoNode) => Ok(Vec::new()),
+            Err(error) => Err(self.client.at("Discovery::services", &self.base)(error)),
         }
     }
 

@@ -13,13 +13,16 @@ use crate::{
     path,
     recipes::{
         kept::{Kept, KeptMode, KeptNode, KeptState, Presence},
-        support::cleanup::child,
+        support::{cleanup::child, futures::HandleFuture},
     },
 };
 
 /// Keeps an instance registered until it is [unregistered](Self::unregister) or this is dropped.
 /// Dropping it unregisters the instance in the background, unless its type is [static or
 /// permanent](ServiceType).
+///
+/// Awaiting it waits as [`registered`](Self::registered) does, and returns it. An error or a
+/// cancellation drops it.
 #[must_use = "dropping it unregisters the instance"]
 pub struct ServiceRegistration {
     desired: Mutex<DesiredInstance>,
@@ -90,8 +93,7 @@ impl ServiceRegistration {
     /// connection, and also registers the changed instance in later sessions (CURATOR-146). The
     /// service, the id and the type cannot be changed.
     ///
-    /// **Await [`registered`](Self::registered) before you drop the registration or close the
-    /// client.** Otherwise the change can be lost, and a static instance stays as it was.
+    /// A static or permanent instance gets the change [even after a drop](Kept::set_data).
     ///
     /// The registration is locked while `change` runs, so the function must not call its methods.
     #[doc(alias = "updateService")]
@@ -120,15 +122,14 @@ impl ServiceRegistration {
     /// a dynamic instance with the same id, this [by default](Discovery::on_foreign) waits until
     /// that registration is gone.
     ///
-    /// **Keep the registration in a variable:** a [`Presence`] is not a guard.
-    /// `register(..)?.registered().await?;` unregisters a dynamic instance at the semicolon.
-    /// Dropping this future only ends the wait.
+    /// This is for a registration that is already in a variable. Otherwise, await the registration
+    /// itself. Dropping this future only ends the wait.
     ///
     /// # Errors
     ///
     /// When the server refuses permanently, or the client has ended.
     pub async fn registered(&self) -> Result<Presence, Error> {
-        self.node.established().await
+        self.node.established().await.map_err(self.node.at("ServiceRegistration::registered"))
     }
 
     /// Retries now, after a [failure](KeptState::Failed).
@@ -145,7 +146,7 @@ impl ServiceRegistration {
     /// As [`Kept::remove`]. After a timeout, the client still deletes the node in the background.
     #[doc(alias = "unregisterService")]
     pub async fn unregister(self) -> Result<(), Error> {
-        self.node.remove().await
+        self.node.withdraw().await.map_err(self.node.at("ServiceRegistration::unregister"))
     }
 
     /// As [`unregister`](Self::unregister), for a registration that several tasks share. The
@@ -155,7 +156,16 @@ impl ServiceRegistration {
     ///
     /// As [`unregister`](Self::unregister).
     pub async fn withdraw(&self) -> Result<(), Error> {
-        self.node.withdraw().await
+        self.node.withdraw().await.map_err(self.node.at("ServiceRegistration::withdraw"))
+    }
+}
+
+impl IntoFuture for ServiceRegistration {
+    type Output = Result<Self, Error>;
+    type IntoFuture = HandleFuture<Self>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.registered().await.map(|_| self) })
     }
 }
 

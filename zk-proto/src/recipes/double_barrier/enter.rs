@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     SessionId, Zxid,
-    client::{Error, Sleep},
+    client::{Error, ErrorKind, Sleep},
     code::{CreateMode, ErrorCode},
     recipes::support::{
         cleanup::{child, wait_for_removals},
@@ -45,13 +45,13 @@ impl DoubleBarrier {
                     // The member has withdrawn, and the reply was lost.
                     Ok(Attempt::OwnNodeGone) if deadline.has_passed => return Ok(None),
                     Ok(Attempt::OwnNodeGone) if restarts_left > 0 => restarts_left -= 1,
-                    Ok(Attempt::OwnNodeGone) => return Err(Error::Server(ErrorCode::NoNode)),
+                    Ok(Attempt::OwnNodeGone) => return Err(ErrorKind::Server(ErrorCode::NoNode).into()),
                     Err(error) if ErrorClass::of(&error) == ErrorClass::SessionOver => {}
                     Err(error) => return Err(error),
                 }
             }
             // The member's node is gone, so no server has said whether the barrier opened in time.
-            Err(Error::TimedOut { sent: Sent::Perhaps })
+            Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into())
         })
     }
 
@@ -68,7 +68,7 @@ impl DoubleBarrier {
             let mut snapshot = match read {
                 Ok(snapshot) => snapshot,
                 // The barrier's node is gone, and so are its children.
-                Err(Error::Server(ErrorCode::NoNode)) => {
+                Err(error) if error.is_server_code(ErrorCode::NoNode) => {
                     own.forget();
                     return Ok(Attempt::OwnNodeGone);
                 }
@@ -165,7 +165,7 @@ impl DoubleBarrier {
         snapshot: &mut Snapshot,
         deadline: &mut Deadline<'_>,
     ) -> Result<(), Error> {
-        let (_, stat, watcher) = self.client.get_data(own.path()).watch().in_session(own.session()).resend().await?;
+        let (_, stat, watcher) = self.client.get_data(own.path()).watch().in_session(own.session()).await?;
         let mut own_watcher = CheckedWatcher::of_data(&self.client, own.path(), Some(stat), watcher);
         let timer = deadline.timer.as_mut();
         let time_up = async {
@@ -228,7 +228,7 @@ impl DoubleBarrier {
     ) -> Result<Option<String>, Error> {
         for name in members(names.iter()) {
             let path = child(&self.path, name);
-            let stat = self.client.exists(&path).in_session(session).resend().retry_throttled().await?;
+            let stat = self.client.exists(&path).in_session(session).retry_throttled().await?;
             // `enter_late` marks a node by setting its data, which raises its version above 0.
             if stat.is_some_and(|stat| stat.czxid < opened_at || stat.version > 0) {
                 return Ok(Some(path));

@@ -49,7 +49,8 @@ pub(super) async fn create_and_read(
     // If a read is refused, the caller's retry logs that.
     let send_reads = || {
         let list = client.get_children(&barrier.path).in_session(session).expect_acl_error().enqueue();
-        let watch_ready = client.exists(&barrier.ready_path).watch().in_session(session).expect_acl_error().enqueue();
+        let watch_ready =
+            client.exists(&barrier.ready_path).watch().fail_if_lost().in_session(session).expect_acl_error().enqueue();
         (list, watch_ready)
     };
     // If the barrier's node is missing, the create is resent, and so are the reads.

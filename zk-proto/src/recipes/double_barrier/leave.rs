@@ -3,7 +3,7 @@
 use super::{DoubleBarrier, is_conflict, kazoo, members};
 use crate::{
     SessionId, Zxid,
-    client::{Error, Watcher},
+    client::{Error, OneShotWatcher},
     code::ErrorCode,
     recipes::support::{
         cleanup::child,
@@ -62,6 +62,11 @@ impl DoubleBarrierGuard {
     ///
     /// When the client has ended, or the server returns an error.
     pub async fn leave(mut self) -> Result<(), Error> {
+        let left = self.leave_round().await;
+        left.map_err(self.barrier.client.at("DoubleBarrierGuard::leave", &self.barrier.path))
+    }
+
+    async fn leave_round(&mut self) -> Result<(), Error> {
         // If the node's create was resent after a disconnect, a stalled server may still apply the
         // first request. Keep the node meanwhile, so that this request fails with `NodeExists`.
         // Otherwise it would recreate the node, which would count as a member of the next round.
@@ -71,13 +76,13 @@ impl DoubleBarrierGuard {
         // Each iteration reads the barrier and takes one step, until the round is over.
         loop {
             let client = &self.barrier.client;
-            let list = client.get_children(&self.barrier.path).resend();
-            let watch_ready = client.exists(&self.barrier.ready_path).watch().resend();
+            let list = client.get_children(&self.barrier.path);
+            let watch_ready = client.exists(&self.barrier.ready_path).watch();
             let (listed, watched) = join(list.into_future(), watch_ready.into_future()).await;
             let ((names, barrier_stat), (ready_stat, ready_watcher)) = match (listed, watched) {
                 (Ok(list_reply), Ok(exists_reply)) => (list_reply, exists_reply),
                 // The barrier's node is gone, so there is no member to wait for.
-                (Err(Error::Server(ErrorCode::NoNode)), _) => return self.delete_own().await,
+                (Err(error), _) if error.is_server_code(ErrorCode::NoNode) => return self.delete_own().await,
                 (Err(error), _) | (_, Err(error)) => {
                     wait_if_retryable(client, error).await?;
                     continue;
@@ -130,12 +135,17 @@ impl DoubleBarrierGuard {
 
     /// Waits until the member `name` has left, or the barrier is closed. Also returns after any
     /// other event, even the end of the session, so the caller must read the barrier again.
-    async fn wait_for_member(&self, name: &str, ready_stat: Option<Stat>, ready_watcher: Watcher) -> Result<(), Error> {
+    async fn wait_for_member(
+        &self,
+        name: &str,
+        ready_stat: Option<Stat>,
+        ready_watcher: OneShotWatcher,
+    ) -> Result<(), Error> {
         let client = &self.barrier.client;
         let path = &child(&self.barrier.path, name);
-        let mut member_node = match client.get_data(path).watch().resend().await {
+        let mut member_node = match client.get_data(path).watch().await {
             Ok((_, stat, watcher)) => CheckedWatcher::of_data(client, path, Some(stat), watcher),
-            Err(Error::Server(ErrorCode::NoNode)) => return Ok(()),
+            Err(error) if error.is_server_code(ErrorCode::NoNode) => return Ok(()),
             Err(error) => return wait_if_retryable(client, error).await,
         };
         let mut ready_node = CheckedWatcher::of_data(client, &self.barrier.ready_path, ready_stat, ready_watcher);
@@ -152,7 +162,7 @@ impl DoubleBarrierGuard {
         let mut inside = Vec::new();
         for name in members(names.iter()) {
             let path = child(&self.barrier.path, name);
-            let found = self.barrier.client.exists(&path).resend().retry_throttled().await?;
+            let found = self.barrier.client.exists(&path).retry_throttled().await?;
             let counts_even_if_late = name == self.name && kazoo::latecomer_keeps_its_turn(self.barrier.layout);
             if found.is_some_and(|stat| stat.czxid < self.round || counts_even_if_late) {
                 inside.push(name);

@@ -3,7 +3,7 @@
 use super::{DoubleBarrier, members};
 use crate::{
     Zxid,
-    client::{Error, Watcher},
+    client::{Error, OneShotWatcher},
     recipes::support::{
         futures::{join, now_or_never},
         own_node::OwnNode,
@@ -39,8 +39,8 @@ impl Snapshot {
         // List the children first, because `barrier_version` comes with that reply. If the barrier
         // opens or closes between the two reads, a transaction that checks this version fails. The
         // member then takes a new snapshot.
-        let list = barrier.client.get_children(&barrier.path).in_session(own.session()).resend();
-        let watch_ready = barrier.client.exists(&barrier.ready_path).watch().in_session(own.session()).resend();
+        let list = barrier.client.get_children(&barrier.path).in_session(own.session());
+        let watch_ready = barrier.client.exists(&barrier.ready_path).watch().in_session(own.session());
         let (listed, watched) = join(list.into_future(), watch_ready.into_future()).await;
         Ok(Self::from_replies(barrier, own, listed?, watched?))
     }
@@ -49,7 +49,7 @@ impl Snapshot {
         barrier: &DoubleBarrier,
         own: &OwnNode,
         (names, barrier_stat): (Children, Stat),
-        (ready_stat, watcher): (Option<Stat>, Watcher),
+        (ready_stat, watcher): (Option<Stat>, OneShotWatcher),
     ) -> Self {
         let open_round = ready_stat.map(|stat| stat.czxid);
         let state = entry_state(own.name(), own.created(), names.iter(), open_round, barrier.min_members);
@@ -66,7 +66,7 @@ impl Snapshot {
     /// Waits until `ready` changes after this snapshot. Cancel safe.
     pub(super) async fn ready_changed(&mut self) {
         let event = self.ready_watcher.changed().await;
-        self.has_opened |= event.is_ok_and(|event| event.kind == WatchedEventKind::NodeCreated);
+        self.has_opened |= event == Ok(Some(WatchedEventKind::NodeCreated));
     }
 
     /// Returns whether an event has reported that `ready` was created after this snapshot. Consumes

@@ -7,7 +7,7 @@
 
 use super::{Candidate, Term};
 use crate::{
-    client::Error,
+    client::{Error, ErrorKind},
     code::ErrorCode,
     recipes::{
         lock::FencingToken,
@@ -18,38 +18,6 @@ use crate::{
     },
     request::{Create2, MultiFailure},
 };
-
-/// An error from [`Candidate::epoch`].
-#[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum EpochError {
-    /// The term is over, or the server returned an error.
-    #[error(transparent)]
-    Client(#[from] Error),
-    /// The epoch node contains data that is not an epoch.
-    #[error("{path} contains no epoch")]
-    Foreign {
-        /// The path of the epoch node.
-        path: String,
-    },
-    /// The epoch node contains `u64::MAX`, which cannot be incremented.
-    #[error("{path} contains the last epoch")]
-    Exhausted {
-        /// The path of the epoch node.
-        path: String,
-    },
-}
-
-impl EpochError {
-    /// Returns whether a retry can succeed without any change by the program or an operator: see
-    /// [`Error::is_transient`].
-    pub fn is_transient(&self) -> bool {
-        match self {
-            Self::Client(error) => error.is_transient(),
-            Self::Foreign { .. } | Self::Exhausted { .. } => false,
-        }
-    }
-}
 
 /// The data of the epoch node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,32 +68,36 @@ impl Candidate {
     ///
     /// # Errors
     ///
-    /// * [`EpochError::Client`] if the term's session has ended, or its node is gone before it has
-    ///   a number. It contains [`Error::SessionChanged`], or [`NoNode`](ErrorCode::NoNode) for the
-    ///   first operation of the transaction.
-    /// * [`EpochError::Client`] with any other error that the server returns.
-    /// * [`EpochError::Foreign`] or [`EpochError::Exhausted`] if the node's data cannot be
-    ///   incremented.
-    pub async fn epoch(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
-        self.latch().contenders.client.with_request_timeout(self.epoch_without_timeout(term, path)).await
+    /// * [`ErrorKind::SessionChanged`] if the term's session has ended, or
+    ///   [`NoNode`](ErrorCode::NoNode) for the first operation of the transaction if its node is
+    ///   gone before it has a number.
+    /// * Any other error that the server returns.
+    /// * [`ErrorKind::NotAValue`] if the node contains no epoch, and [`ErrorKind::Overflow`] if it
+    ///   contains the last one.
+    pub async fn epoch(&self, term: &Term, path: &str) -> Result<u64, Error> {
+        let client = &self.latch().contenders.client;
+        client
+            .with_request_timeout(self.epoch_without_timeout(term, path))
+            .await
+            .map_err(client.at("Candidate::epoch", path))
     }
 
-    async fn epoch_without_timeout(&self, term: &Term, path: &str) -> Result<u64, EpochError> {
+    async fn epoch_without_timeout(&self, term: &Term, path: &str) -> Result<u64, Error> {
         let client = &self.latch().contenders.client;
         let session = term.session();
         loop {
-            let read = client.get_data(path).in_session(session).resend();
+            let read = client.get_data(path).in_session(session);
             // The stored epoch and the node's version, or `None` if the node is missing.
             let stored = match sync_then_read(client.sync(path).in_session(session), read).await {
                 Ok((data, stat)) => {
-                    let record =
-                        EpochRecord::parse(&data).ok_or_else(|| EpochError::Foreign { path: path.to_string() })?;
+                    let record = EpochRecord::parse(&data)
+                        .ok_or_else(|| ErrorKind::NotAValue("the node contains no epoch".into()))?;
                     if record.token == term.fencing_token() {
                         return Ok(record.epoch);
                     }
                     Some((record.epoch, stat.version))
                 }
-                Err(Error::Server(ErrorCode::NoNode)) => None,
+                Err(error) if error.is_server_code(ErrorCode::NoNode) => None,
                 Err(error) => {
                     wait_if_retryable_in_session(client, error).await?;
                     continue;
@@ -134,7 +106,7 @@ impl Candidate {
 
             // Write the next epoch. The transaction fails if the term is over.
             let last = stored.map_or(0, |(epoch, _)| epoch);
-            let epoch = last.checked_add(1).ok_or_else(|| EpochError::Exhausted { path: path.to_string() })?;
+            let epoch = last.checked_add(1).ok_or(ErrorKind::Overflow)?;
             let text = EpochRecord { epoch, token: term.fencing_token() }.to_text();
             let write = match stored {
                 Some((_, version)) => self.fenced_multi(term).set_data(path, text.as_bytes(), version),
@@ -142,8 +114,8 @@ impl Candidate {
             };
             match write.await {
                 Ok(_) => return Ok(epoch),
-                Err(Error::Multi(failure)) if is_retryable(&failure) => {
-                    let is_parent_missing = stored.is_none() && failure.error == ErrorCode::NoNode;
+                Err(error) if matches!(error.kind(), ErrorKind::Multi(failure) if is_retryable(failure)) => {
+                    let is_parent_missing = stored.is_none() && error.code() == Some(ErrorCode::NoNode);
                     if is_parent_missing {
                         ensure_ancestors_of(client, path, self.latch().contenders.acl.as_deref()).await?;
                     }

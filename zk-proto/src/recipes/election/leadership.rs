@@ -5,7 +5,6 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-use super::usage::Usage;
 use crate::{
     SessionId,
     client::Error,
@@ -84,8 +83,6 @@ pub struct Term {
     path: Arc<str>,
     session: SessionId,
     pub(super) cursor: LossCursor,
-    /// Shared with the candidate, if `Candidate::gained` has returned this term.
-    pub(super) usage: Option<Arc<Usage>>,
 }
 
 /// Lets `Candidate::changed` notice that a [`Term`] was interrupted and has already resumed.
@@ -120,18 +117,11 @@ impl Eq for Term {}
 
 impl Term {
     pub(super) fn new(token: FencingToken, path: &str, session: SessionId) -> Self {
-        Self { token, path: path.into(), session, cursor: LossCursor::default(), usage: None }
-    }
-
-    fn record_use_as_fence(&self) {
-        if let Some(usage) = &self.usage {
-            usage.record_check();
-        }
+        Self { token, path: path.into(), session, cursor: LossCursor::default() }
     }
 
     /// Returns the fencing token, which is higher than that of every earlier term of any leader.
     pub fn fencing_token(&self) -> FencingToken {
-        self.record_use_as_fence();
         self.token
     }
 
@@ -153,7 +143,6 @@ impl Term {
     /// same name, and the check would pass. Use
     /// [`Candidate::transaction`](super::Candidate::transaction) in that case.
     pub fn check(&self) -> Op<'_> {
-        self.record_use_as_fence();
         Op::Check { path: &self.path, version: Version::Any }
     }
 }

@@ -45,9 +45,7 @@ const TOUCH: &str = "touch";
 /// # use zk_proto::client::{Client, Error};
 /// # use zk_proto::recipes::KeptNode;
 /// # async fn example(client: Client) -> Result<(), Error> {
-/// let kept = KeptNode::new(&client, "/workers/w-17")?.data(b"10.0.0.7:9000").keep();
-/// let presence = kept.established().await?;
-/// println!("{} was created by {}", presence.path, presence.created);
+/// let kept = KeptNode::new(&client, "/workers/w-17")?.data(b"10.0.0.7:9000").keep().await?;
 ///
 /// kept.set_data(b"10.0.0.7:9001"); // Written now, or as soon as there is a connection.
 ///
@@ -71,7 +69,7 @@ const TOUCH: &str = "touch";
 /// * **session expired**: creates the node in the next session, at once; a sequential node keeps
 ///   its number
 /// * **[`Kept`] dropped**: deletes an ephemeral node of this session in the background, even if its
-///   create is still in flight; other nodes stay
+///   create is still in flight; other nodes stay, and get the [latest data](Kept::set_data)
 /// * **[`Kept::remove`] cancelled or timed out**: finishes the removal in the background
 /// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and the
 ///   server then deletes its ephemeral node
@@ -201,7 +199,7 @@ impl KeptNode {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] when `path` is not a valid path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) when `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         path::validate(path)?;
         let spec = KeptSpec {
@@ -255,11 +253,6 @@ impl KeptNode {
         self
     }
 
-    /// As [`data`](Self::data), for a `&str` or `&String`.
-    pub fn text(self, text: &str) -> Self {
-        self.data(text.as_bytes())
-    }
-
     /// Sets the ACL of the node, and of the ancestors that this client creates.
     /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
     pub fn acl(mut self, acl: &[Acl]) -> Self {
@@ -306,7 +299,8 @@ impl KeptNode {
         self
     }
 
-    /// Begins to keep the node, in the background. This needs no connection yet.
+    /// Begins to keep the node, in the background. This needs no connection yet. To wait for the
+    /// node, await the handle.
     ///
     #[doc = burst_docs!(holds_node)]
     pub fn keep(self) -> Kept {

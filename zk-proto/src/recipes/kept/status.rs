@@ -4,7 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::{SessionId, Zxid, client::Error, recipes::support::observable::Status};
+use crate::{
+    SessionId, Zxid,
+    client::{Error, for_recipes::UnsentWrite},
+    recipes::support::observable::Status,
+};
 
 /// What the caller wants, and what the task reports. One lock guards both, so that they change
 /// together.
@@ -15,6 +19,8 @@ pub(super) struct SharedStatus {
     /// A local counter for `data`, unrelated to the node's version. It increases whenever the
     /// caller sets different data.
     pub(super) generation: u64,
+    /// Set while a node that outlives the session lacks this generation.
+    pub(super) unsent: Option<Arc<UnsentWrite>>,
     /// How many times the caller asked for a retry.
     pub(super) retry_requests: u64,
     /// Set once the caller has asked the task to stop keeping the node.
@@ -31,7 +37,7 @@ pub(super) struct SharedStatus {
 pub(super) enum EndReason {
     /// Delete the node.
     Remove,
-    /// Leave the node as it is.
+    /// Leave the node, once it has the latest data.
     Leave,
 }
 
@@ -43,10 +49,11 @@ impl Status for SharedStatus {
 }
 
 impl SharedStatus {
-    pub(super) fn new(data: Bytes) -> Self {
+    pub(super) fn new(data: Bytes, unsent: Option<Arc<UnsentWrite>>) -> Self {
         Self {
             data,
             generation: 0,
+            unsent,
             retry_requests: 0,
             ending: None,
             state: KeptState::Pending,
@@ -56,17 +63,24 @@ impl SharedStatus {
     }
 
     /// Replaces the data. Returns whether it changed.
-    pub(super) fn set_data(&mut self, data: Bytes) -> bool {
+    pub(super) fn set_data(&mut self, data: Bytes, unsent: Option<Arc<UnsentWrite>>) -> bool {
         if data == self.data {
             return false;
         }
         self.data = data;
         self.generation += 1;
+        self.unsent = unsent.filter(|_| self.ending.is_none());
         if let KeptState::Present(presence) = &mut self.state {
             presence.is_current = false;
         }
         self.forget_failure();
         true
+    }
+
+    pub(super) fn note_stored(&mut self, generation: u64) {
+        if generation == self.generation {
+            self.unsent = None;
+        }
     }
 
     /// Clears a failure, because the task is about to try again.
@@ -105,7 +119,7 @@ pub enum KeptState {
     /// error, such as [`NoAuth`](crate::code::ErrorCode::NoAuth) or an exceeded quota, it also
     /// retries by itself.
     Failed(Error),
-    /// The node is no longer kept: the caller removed or left it, or the client has ended.
+    /// The node is no longer kept: the caller removed or detached it, or the client has ended.
     Ended,
 }
 

@@ -2,8 +2,8 @@
 
 use std::{num::NonZeroU32, ops::Range};
 
-use super::{AtomicNumber, NumberError};
-use crate::recipes::update::Outcome;
+use super::AtomicNumber;
+use crate::client::{Error, ErrorKind};
 
 /// Allocates unique numbers without a write for each. Works beside Curator's `CachedAtomicLong`,
 /// and with [`NumberLayout::CuratorInt`](super::NumberLayout::CuratorInt) beside
@@ -15,9 +15,9 @@ use crate::recipes::update::Outcome;
 ///
 /// ```
 /// use std::num::NonZeroU32;
-/// # use zk_proto::client::Client;
-/// # use zk_proto::recipes::{AtomicNumber, IdAllocator, NumberError};
-/// # async fn example(client: Client) -> Result<(), NumberError> {
+/// # use zk_proto::client::{Client, Error};
+/// # use zk_proto::recipes::{AtomicNumber, IdAllocator};
+/// # async fn example(client: Client) -> Result<(), Error> {
 /// let numbers = AtomicNumber::new(&client, "/orders/next")?;
 /// let mut ids = IdAllocator::new(numbers, NonZeroU32::new(100).unwrap());
 /// let first = ids.take().await?;
@@ -33,7 +33,7 @@ use crate::recipes::update::Outcome;
 /// number. When the server [refuses](crate::recipes#when-the-server-refuses), no block is taken.
 ///
 /// If the stored number decreases, for example after a restore from a backup, the allocator uses up
-/// its block and then [fails](NumberError::WentBack). It can detect this only if the stored number
+/// its block and then [fails](ErrorKind::WentBack). It can detect this only if the stored number
 /// is below the end of its own last block. A new allocator, or one whose last block is older than
 /// the backup, returns ids that other allocators have already returned.
 #[doc(alias = "CachedAtomicLong", alias = "CachedAtomicInteger")]
@@ -62,10 +62,15 @@ impl IdAllocator {
     ///
     /// # Errors
     ///
-    /// As [`AtomicNumber::add`]; [`NumberError::GaveUp`] when the number's
+    /// As [`AtomicNumber::add`]; [`ErrorKind::GaveUp`] when the number's
     /// [policy](AtomicNumber::retry) has given up because other clients kept changing it;
-    /// [`NumberError::WentBack`] until the number is at least the end of the last block again.
-    pub async fn take(&mut self) -> Result<i64, NumberError> {
+    /// [`ErrorKind::WentBack`] until the number is at least the end of the last block again.
+    pub async fn take(&mut self) -> Result<i64, Error> {
+        let taken = self.take_next().await;
+        taken.map_err(self.number.update.at("IdAllocator::take"))
+    }
+
+    async fn take_next(&mut self) -> Result<i64, Error> {
         loop {
             if let Some(id) = self.left.next() {
                 return Ok(id);
@@ -75,24 +80,24 @@ impl IdAllocator {
             if self.went_back {
                 self.detect_decrease(self.number.get().await?)?;
             }
-            match self.number.add(i64::from(self.block.get()) + 1).await? {
-                Outcome::Applied(counted) => {
+            match self.number.add(i64::from(self.block.get()) + 1).await {
+                Ok(counted) => {
                     self.detect_decrease(counted.before)?;
                     // `before` is below `after`, so this cannot overflow.
                     self.left = counted.before + 1..counted.after;
                 }
-                Outcome::NotApplied(_) => return Err(NumberError::GaveUp),
                 // If the block was taken, its numbers stay unused.
-                Outcome::Unknown => {}
+                Err(error) if *error.kind() == ErrorKind::Lost => {}
+                Err(error) => return Err(error),
             }
         }
     }
 
     /// Records whether `found`, the stored number, is below the end of the last block, and fails if
     /// so.
-    fn detect_decrease(&mut self, found: i64) -> Result<(), NumberError> {
+    fn detect_decrease(&mut self, found: i64) -> Result<(), Error> {
         let expected = self.left.end;
         self.went_back = found < expected;
-        if self.went_back { Err(NumberError::WentBack { expected, found }) } else { Ok(()) }
+        if self.went_back { Err(ErrorKind::WentBack { expected, found }.into()) } else { Ok(()) }
     }
 }

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::SystemTime};
 
 use super::{
-    Put,
     entries::{
         name_format::{Label, NameFormat},
         store::Store,
@@ -23,7 +22,7 @@ use crate::client::{Client, Error};
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let queue = DelayQueue::new(&client, "/queues/reminders", SystemTime::now)?;
 /// let in_an_hour = SystemTime::now() + Duration::from_secs(3_600);
-/// queue.put(in_an_hour, b"tea").await?.into_result()?;
+/// queue.put(in_an_hour, b"tea").await?;
 ///
 /// println!("{:?}", queue.take().await?.into_item().data()); // in an hour
 /// # Ok(())
@@ -59,7 +58,7 @@ impl DelayQueue {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if `path` is not a valid path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if `path` is not a valid path.
     pub fn new(
         client: &Client,
         path: &str,
@@ -74,9 +73,12 @@ impl DelayQueue {
     /// # Errors
     ///
     /// As [`Queue::put`](super::Queue::put).
-    pub async fn put(&self, due: SystemTime, data: &[u8]) -> Result<Put, Error> {
+    pub async fn put(&self, due: SystemTime, data: &[u8]) -> Result<(), Error> {
         // The due time becomes part of the node's name, by which consumers sort the items.
-        self.store.put(Label::Rank(unix_millis(due)), &[data]).await
+        self.store
+            .put(Label::Rank(unix_millis(due)), &[data])
+            .await
+            .map_err(self.store.client.at("DelayQueue::put", self.path()))
     }
 }
 

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::{
     SessionId,
-    client::{Call, CallFuture, Error},
+    client::{Call, CallFuture, Error, ErrorKind},
     recipes::support::{
         futures::first,
         lost_write::LateWriteTracker,
@@ -90,7 +90,7 @@ impl<R, T: Send + 'static> Drop for DeleteGuard<'_, R, T> {
                     self.store.finish_in_background(&self.delete, async { reply.await.map(drop) });
                 }
             }
-            Stage::Resolving => self.store.finish_in_background(&self.delete, async { Err(Error::Lost) }),
+            Stage::Resolving => self.store.finish_in_background(&self.delete, async { Err(ErrorKind::Lost.into()) }),
             Stage::Finished => {}
         }
     }

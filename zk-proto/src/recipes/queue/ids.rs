@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::{
-    Put, WhenFull,
+    WhenFull,
     entries::name_format::escape_id,
     work::{Delivery, WorkQueue},
 };
@@ -21,7 +21,7 @@ use crate::{
 /// # use zk_proto::recipes::IdQueue;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let queue = IdQueue::new(&client, "/queues/orders")?;
-/// queue.put("order-42", b"two of these").await?.into_result()?;
+/// queue.put("order-42", b"two of these").await?;
 /// assert_eq!(queue.remove("order-42").await?, 1);
 /// # Ok(())
 /// # }
@@ -50,7 +50,7 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if `path` is not a valid path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         WorkQueue::for_id_queue(client, path).map(Self)
     }
@@ -59,7 +59,7 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if `path` is not a valid path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if `path` is not a valid path.
     pub fn claims_below(self, path: &str) -> Result<Self, Error> {
         self.0.claims_below(path).map(Self)
     }
@@ -114,12 +114,12 @@ impl IdQueue {
     /// # Errors
     ///
     /// As [`WorkQueue::put`].
-    pub async fn put(&self, id: &str, data: &[u8]) -> Result<Put, Error> {
-        self.0.put_with_id(id, data).await
+    pub async fn put(&self, id: &str, data: &[u8]) -> Result<(), Error> {
+        self.0.put_with_id(id, data).await.map_err(self.0.at("IdQueue::put"))
     }
 
     /// Deletes the items with this id that no worker has claimed, and returns how many there were.
-    /// The count leaves out a deletion whose result is [unknown](super::Settled::Unknown).
+    /// The count leaves out a deletion whose result is unknown.
     ///
     /// # Errors
     ///
@@ -128,7 +128,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn remove(&self, id: &str) -> Result<usize, Error> {
-        self.0.remove(&escape_id(id)).await
+        self.0.remove(&escape_id(id)).await.map_err(self.0.at("IdQueue::remove"))
     }
 
     /// Waits for a free item and claims it: see [`WorkQueue::take`].
@@ -140,7 +140,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn take(&self) -> Result<Delivery, Error> {
-        self.0.take().await
+        self.0.take().await.map_err(self.0.at("IdQueue::take"))
     }
 
     /// Waits up to `limit` for an item: see [`WorkQueue::take_timeout`].
@@ -151,7 +151,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, Error> {
-        self.0.take_timeout(limit).await
+        self.0.take_timeout(limit).await.map_err(self.0.at("IdQueue::take_timeout"))
     }
 
     /// Takes an item only if one is free: see [`WorkQueue::try_take`].
@@ -162,7 +162,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn try_take(&self) -> Result<Option<Delivery>, Error> {
-        self.0.try_take().await
+        self.0.try_take().await.map_err(self.0.at("IdQueue::try_take"))
     }
 
     /// Returns the number of entries: see [`WorkQueue::len`].
@@ -171,7 +171,7 @@ impl IdQueue {
     ///
     /// As [`WorkQueue::len`].
     pub async fn len(&self) -> Result<usize, Error> {
-        self.0.len().await
+        self.0.len().await.map_err(self.0.at("IdQueue::len"))
     }
 
     /// Returns whether the queue has no entries: see [`WorkQueue::is_empty`].
@@ -180,6 +180,6 @@ impl IdQueue {
     ///
     /// As [`WorkQueue::len`].
     pub async fn is_empty(&self) -> Result<bool, Error> {
-        self.0.is_empty().await
+        self.0.is_empty().await.map_err(self.0.at("IdQueue::is_empty"))
     }
 }

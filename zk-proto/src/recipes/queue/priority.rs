@@ -1,7 +1,6 @@
 //! Queues from which the most urgent item is taken first.
 
 use super::{
-    Put,
     entries::{
         name_format::{Label, NameFormat},
         store::Store,
@@ -21,8 +20,8 @@ use crate::client::{Client, Error};
 /// # use zk_proto::recipes::PriorityQueue;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let queue = PriorityQueue::new(&client, "/queues/repairs")?;
-/// queue.put(10, b"paint").await?.into_result()?;
-/// queue.put(-1, b"fire").await?.into_result()?;
+/// queue.put(10, b"paint").await?;
+/// queue.put(-1, b"fire").await?;
 /// assert_eq!(queue.take().await?.into_item().data(), "fire");
 /// # Ok(())
 /// # }
@@ -69,7 +68,7 @@ impl PriorityQueue {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if `path` is not a valid path.
+    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         Ok(Self { store: Store::new(client, path, NameFormat::NativePriority)?, options: TakeOptions::new() })
     }
@@ -91,8 +90,11 @@ impl PriorityQueue {
     /// # Errors
     ///
     /// As [`Queue::put`](super::Queue::put).
-    pub async fn put(&self, priority: i32, data: &[u8]) -> Result<Put, Error> {
-        self.store.put(Label::Rank(priority.into()), &[data]).await
+    pub async fn put(&self, priority: i32, data: &[u8]) -> Result<(), Error> {
+        self.store
+            .put(Label::Rank(priority.into()), &[data])
+            .await
+            .map_err(self.store.client.at("PriorityQueue::put", self.path()))
     }
 }
 

@@ -18,7 +18,7 @@ use super::entries::{
     store::{ForeignCount, Store, TIMED_OUT_UNAPPLIED, WatchedChildren, in_one_session, num_children},
 };
 use crate::{
-    client::{Error, Watcher},
+    client::{Error, ErrorKind, Watcher},
     code::AddWatchMode,
     recipes::support::{
         futures::{first, now_or_never},
@@ -55,7 +55,7 @@ impl Store {
         // The request timeout applies only to this first check. The item has not been sent yet, so
         // a timeout is reported as not applied.
         let has_room = match self.client.with_request_timeout(check_room).await {
-            Err(Error::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED),
+            Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED.into()),
             result => result?,
         };
         if has_room || !may_wait {
@@ -82,7 +82,7 @@ impl Store {
         };
         match in_one_session(client, watch).await {
             Ok((_session, watcher)) => Ok(Some(watcher)),
-            Err(Error::Server(_)) => Ok(None),
+            Err(error) if matches!(error.kind(), ErrorKind::Server(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }

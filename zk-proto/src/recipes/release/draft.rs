@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     SessionId,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::{CreateMode, ErrorCode},
     recipes::{
         delete::delete_recursive,
@@ -144,22 +144,21 @@ impl<'a> Draft<'a> {
 
     async fn handle_write_error(&self, retries: &RetryLoop<'_>, error: Error) -> Result<WriteAttempt, Error> {
         self.discard_if_refused(&error);
-        match (&error, ErrorClass::of(&error)) {
+        match (error.kind(), ErrorClass::of(&error)) {
             // Waits for a new session, in which the caller writes a new draft.
             (_, ErrorClass::SessionOver) => retries.next_session().await,
             // Another client has deleted the draft, or flagged it for deletion.
-            (Error::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
+            (ErrorKind::Multi(failure), _) if matches!(failure.error, ErrorCode::NoNode | ErrorCode::BadVersion) => {
                 Ok(WriteAttempt::Conflict)
             }
-            (Error::Multi(failure), _) => Err(Error::Server(failure.error)),
-            (_, _) => Err(error),
+            (_, _) => Err(error.into_single()),
         }
     }
 
     /// Deletes the draft in the background if a write is too large, or was refused by an ACL, a
     /// quota or a read-only server.
     fn discard_if_refused(&self, error: &Error) {
-        if is_temporary_refusal(error) || matches!(error, Error::TooLarge { .. }) {
+        if is_temporary_refusal(error) || matches!(error.kind(), ErrorKind::TooLarge { .. }) {
             remove_in_background(&self.store.client, self.marker.session(), RefusedDraft(self.path.clone()));
         }
     }

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use super::store::ExpectedPointer;
 use crate::{
     Zxid,
+    client::Error,
     recipes::value::{CodecError, SharedView},
 };
 
@@ -29,7 +31,7 @@ impl<T> Clone for ReleaseView<T> {
 
 impl<T> ReleaseView<T> {
     /// Returns the value of the current release, or of the last one that could be read. `None` if
-    /// there was no pointer, or nothing could be read so far.
+    /// no release was current.
     pub fn value(&self) -> Option<&T> {
         self.0.value().map(|release| &*release.value)
     }
@@ -60,5 +62,11 @@ impl<T> ReleaseView<T> {
     /// Returns the zxid that last set the pointer, or `None` if there is no pointer.
     pub fn set_by(&self) -> Option<Zxid> {
         self.0.set_by()
+    }
+
+    /// Returns the condition for a write that is based on this view.
+    pub(super) fn expected_pointer(&self) -> Result<ExpectedPointer, Error> {
+        self.0.ensure_accepted()?;
+        Ok(ExpectedPointer::Exactly(self.0.revision))
     }
 }

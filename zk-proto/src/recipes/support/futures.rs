@@ -173,3 +173,6 @@ mod tests {
         assert_eq!(owners, Some(1));
     }
 }
+
+/// The future of awaiting a handle, such as a membership. It returns that handle.
+pub(crate) type HandleFuture<T> = Pin<Box<dyn Future<Output = Result<T, crate::client::Error>> + Send + Sync>>;

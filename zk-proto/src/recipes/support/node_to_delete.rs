@@ -115,10 +115,11 @@ impl Removable for NodeToDelete {
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let Some(path) = self.prepare_delete(client, session).await? else { return Ok(()) };
         match client.delete(&path).in_session(session).await {
-            Ok(()) | Err(Error::Server(ErrorCode::NoNode)) => Ok(()),
+            Ok(()) => Ok(()),
+            Err(error) if error.is_server_code(ErrorCode::NoNode) => Ok(()),
             // Servers check the parent's ACL before the node's existence, so the node may be gone
             // in spite of `NoAuth`.
-            Err(error @ Error::Server(ErrorCode::NoAuth)) => {
+            Err(error) if error.is_server_code(ErrorCode::NoAuth) => {
                 let is_gone = matches!(exists_after_sync_once(client, session, &path).await, Ok(None));
                 if is_gone { Ok(()) } else { Err(error) }
             }

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     SessionId, Zxid,
     client::{
-        Client, Error, Sleep,
+        Client, Error, ErrorKind, Sleep,
         for_recipes::{NodeReservation, Ownership, Place},
     },
     path,
@@ -151,7 +151,7 @@ impl OwnNode {
     ///
     /// # Errors
     ///
-    /// As [`write_or_find`], and [`Error::LostRepeatedly`] when it gives up.
+    /// As [`write_or_find`], and [`ErrorKind::LostRepeatedly`] when it gives up.
     pub(crate) async fn create_with_loss_limit<T, S, F>(
         &mut self,
         send: impl Fn(u8) -> S,
@@ -169,7 +169,7 @@ impl OwnNode {
             };
             match lost_attempts.count_error(&error) {
                 // Still below the limit, so return `Lost`, which makes `create` search and resend.
-                AttemptError::Lost | AttemptError::LostMaybeByThisWrite => Err(Error::Lost),
+                AttemptError::Lost | AttemptError::LostMaybeByThisWrite => Err(ErrorKind::Lost.into()),
                 AttemptError::LostTooOften | AttemptError::Other => Err(error),
             }
         };

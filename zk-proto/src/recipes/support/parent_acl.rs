@@ -8,7 +8,7 @@ use std::borrow::Cow;
 
 use crate::{
     acl::Perms,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::ErrorCode,
     record::Acl,
     request::Create2,
@@ -45,7 +45,8 @@ pub(super) async fn derive_from_child<'a>(
     match could_create_children(client, path, &with_own_ids).await {
         Ok(true) => return Ok(with_own_ids.into()),
         // `creator_all` is an `InvalidAcl` if the client has not authenticated.
-        Ok(false) | Err(Error::Server(ErrorCode::InvalidAcl)) => {}
+        Ok(false) => {}
+        Err(error) if error.is_server_code(ErrorCode::InvalidAcl) => {}
         Err(error) => return Err(error),
     }
     // Case 3 turns a read-only `world:anyone`, for example, into an open ACL. Skip it if `acl`
@@ -56,7 +57,7 @@ pub(super) async fn derive_from_child<'a>(
     if !grants_create && could_create_children(client, path, &widened).await? {
         return Ok(widened.into());
     }
-    Err(Error::Server(ErrorCode::NoAuth))
+    Err(ErrorKind::Server(ErrorCode::NoAuth).into())
 }
 
 /// Returns whether this client could create children of `path`, if that had this ACL.
@@ -72,10 +73,12 @@ async fn could_create_children(client: &Client, path: &str, acl: &[Acl]) -> Resu
     let probe =
         client.multi().create_with(parent).create_with_acl(&child, b"", &open).create_with_acl(&child, b"", &open);
     match probe.expect_acl_error().await {
-        // Operation 0 creates `path` itself.
-        Err(Error::Multi(failure)) if failure.index == 0 => Err(Error::Server(failure.error)),
-        // With permission, the first child is created, and the second fails with `NodeExists`.
-        Err(Error::Multi(failure)) => Ok(failure.error != ErrorCode::NoAuth),
-        outcome => outcome.map(|_| true),
+        Ok(_) => Ok(true),
+        Err(error) => match error.kind() {
+            // With permission, the first child is created, and the second fails with `NodeExists`.
+            // Operation 0 creates `path` itself.
+            ErrorKind::Multi(failure) if failure.index > 0 => Ok(failure.error != ErrorCode::NoAuth),
+            _ => Err(error.into_single()),
+        },
     }
 }

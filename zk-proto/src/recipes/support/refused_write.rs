@@ -5,21 +5,21 @@ use core::time::Duration;
 use super::{futures::first, session::wait_for_disconnect};
 use crate::{
     acl::is_for_children_only,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::ErrorCode,
 };
 
-/// Returns the error for a set of `path` that has failed with `code`. After `NoAuth`, it reads the
+/// Returns the error for a set of `path` that has failed with `error`. After `NoAuth`, it reads the
 /// node's ACL. That only improves the message, so it waits neither for a reconnect nor beyond
 /// `time_left`.
 pub(crate) async fn explain_refused_write(
     client: &Client,
     path: &str,
-    code: ErrorCode,
+    error: Error,
     time_left: Option<Duration>,
 ) -> Error {
-    if code != ErrorCode::NoAuth {
-        return Error::Server(code);
+    if !error.is_server_code(ErrorCode::NoAuth) {
+        return error;
     }
     let mut read = client.get_acl(path).expect_acl_error();
     if let Some(limit) = time_left {
@@ -29,5 +29,5 @@ pub(crate) async fn explain_refused_write(
         read = read.into_future() => read.is_ok_and(|(acl, _)| is_for_children_only(&acl)),
         () = wait_for_disconnect(client) => false,
     };
-    if is_for_children { Error::NotWritable(path.into()) } else { Error::Server(code) }
+    if is_for_children { error.with_kind(ErrorKind::NotWritable(path.into())) } else { error }
 }

@@ -6,15 +6,10 @@ use core::{
     time::Duration,
 };
 
-use super::{
-    backoff::throttling_backoff,
-    outcome::{Outcome, Reason},
-    retry_policy::RetryPolicy,
-    session::wait_if_retryable,
-};
+use super::{backoff::throttling_backoff, retry_policy::RetryPolicy, session::wait_if_retryable};
 use crate::{
     Instant,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
 };
 
 /// The attempts of one operation. Every method that waits fails when the client has ended.
@@ -98,9 +93,9 @@ impl<'a> RetryLoop<'a> {
         step: impl Future<Output = Result<T, Error>>,
     ) -> Result<Option<T>, Error> {
         let Some(limit) = self.time_left() else { return step.await.map(Some) };
-        match self.client.timeout(limit, step).await {
+        match self.client.limit_time(limit, step).await {
             Ok(result) => result.map(Some),
-            Err(Error::TimedOut { .. }) => Ok(None),
+            Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -120,21 +115,20 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Decides whether to retry. Backs off first after a conflict.
-    pub(crate) async fn finish_attempt<T>(
-        &mut self,
-        attempt: WriteAttempt<T>,
-    ) -> Result<ControlFlow<Outcome<T>>, Error> {
-        Ok(match attempt {
-            WriteAttempt::Applied(result) => Break(Outcome::Applied(result)),
-            WriteAttempt::Unknown => Break(Outcome::Unknown),
+    ///
+    /// # Errors
+    ///
+    /// `GaveUp` by the policy, `Lost` if the attempt's outcome is unknown, and when the client has
+    /// ended.
+    pub(crate) async fn finish_attempt<T>(&mut self, attempt: WriteAttempt<T>) -> Result<ControlFlow<T>, Error> {
+        match attempt {
+            WriteAttempt::Applied(result) => Ok(Break(result)),
+            WriteAttempt::Unknown => Err(Error::unknown_outcome()),
             // Only conflicts use up the policy's attempts.
-            WriteAttempt::NotApplied => Continue(()),
-            WriteAttempt::Conflict => {
-                let may_retry = self.backoff().await?;
-                if may_retry { Continue(()) } else { Break(Outcome::NotApplied(Reason::GaveUp)) }
-            }
-            WriteAttempt::TimedOut => Break(Outcome::NotApplied(Reason::GaveUp)),
-        })
+            WriteAttempt::NotApplied => Ok(Continue(())),
+            WriteAttempt::Conflict if self.backoff().await? => Ok(Continue(())),
+            WriteAttempt::Conflict | WriteAttempt::TimedOut => Err(ErrorKind::GaveUp.into()),
+        }
     }
 }
 
@@ -156,4 +150,13 @@ pub(crate) enum WriteAttempt<T = ()> {
 pub(crate) enum Timed<T> {
     Done(T),
     Expired,
+}
+
+impl<T> Timed<T> {
+    pub(crate) fn or_gave_up(self) -> Result<T, Error> {
+        match self {
+            Self::Done(value) => Ok(value),
+            Self::Expired => Err(ErrorKind::GaveUp.into()),
+        }
+    }
 }

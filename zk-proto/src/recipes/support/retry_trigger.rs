@@ -13,17 +13,15 @@ use std::{
 use super::{futures::first, observable::Observable, session::or_client_ended, wakers::Wakers};
 use crate::{
     Instant,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::ErrorCode,
 };
-
-pub(crate) const NO_AUTH: Error = Error::Server(ErrorCode::NoAuth);
 
 /// Returns whether a caller triggers a retry after this error. After other errors, a retry can
 /// cause a disconnect: a read whose reply is too large, for example, breaks the connection each
 /// time.
 pub(crate) fn is_retried_on_request(error: &Error) -> bool {
-    matches!(error, Error::Server(ErrorCode::NoAuth) | Error::NoChroot(_))
+    matches!(error.kind(), ErrorKind::Server(ErrorCode::NoAuth) | ErrorKind::NoChroot(_))
 }
 
 /// The minimum time between two retries that the callers of one task trigger.
@@ -36,7 +34,7 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a call that triggers no retry waits before it returns a stored error.
 const ERROR_DELAY: Duration = Duration::from_millis(100);
 
-/// Retry requests for a task whose read was [denied](NO_AUTH). The task and its callers share it.
+/// Retry requests for a task whose read was denied. The task and its callers share it.
 ///
 /// Suppose that a cache's task gets `NoAuth`. It stores the error and backs off. The program then
 /// calls the cache's `synced`. Returning the stored error at once would have two drawbacks:
@@ -111,7 +109,7 @@ impl RetryTrigger {
             }
         });
         let new_retry_failed = self.wait_until(|retries| retries.last_failed > earlier_retry);
-        _ = client.timeout(RETRY_TIMEOUT, new_retry_failed).await;
+        _ = client.limit_time(RETRY_TIMEOUT, new_retry_failed).await;
     }
 
     /// Waits until a caller requests a retry, or the client gets new credentials. The task calls
@@ -175,5 +173,5 @@ struct Retries {
 /// Waits for [`ERROR_DELAY`], or until `error_cleared` completes. For calls that return a stored
 /// error, and have no [`RetryTrigger`].
 pub(crate) async fn delay_error(client: &Client, error_cleared: impl Future) {
-    _ = client.timeout(ERROR_DELAY, error_cleared).await;
+    _ = client.limit_time(ERROR_DELAY, error_cleared).await;
 }

@@ -16,7 +16,7 @@
 
 use crate::{
     Zxid,
-    recipes::support::{lost_write::Verdict, outcome::Found},
+    recipes::support::{change::Found, lost_write::Verdict},
     record::Stat,
 };
 

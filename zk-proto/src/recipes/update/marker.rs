@@ -55,13 +55,15 @@ pub(super) async fn block_late_write(
     let create = || client.create(path, BLOCKED).mode(CreateMode::Ephemeral).optional_acl(acl).in_session(session);
     match retry_in_session(client, || with_parents(ensure, create)).await {
         Ok(_) => {}
-        Err(Error::Server(ErrorCode::NodeExists)) => match exists_after_sync(client, session, path).await? {
-            // The data is `BLOCKED`, so an earlier attempt of `create` above has succeeded.
-            Some(stat) if stat.data_length > 0 => {}
-            Some(_) => return Ok(Verdict::Applied(())),
-            // The marker was deleted just now, so its data can no longer show what created it.
-            None => return Ok(Verdict::Unknown),
-        },
+        Err(error) if error.is_server_code(ErrorCode::NodeExists) => {
+            match exists_after_sync(client, session, path).await? {
+                // The data is `BLOCKED`, so an earlier attempt of `create` above has succeeded.
+                Some(stat) if stat.data_length > 0 => {}
+                Some(_) => return Ok(Verdict::Applied(())),
+                // The marker was deleted just now, so its data can no longer show what created it.
+                None => return Ok(Verdict::Unknown),
+            }
+        }
         Err(error) => return Err(error),
     }
     // Keep the marker until the lost transaction, which `tracker` follows, can no longer arrive.

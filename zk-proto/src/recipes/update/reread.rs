@@ -71,5 +71,5 @@ async fn ancestor_pzxid(client: &Client, session: SessionId, path: &str) -> Resu
 }
 
 async fn exists(client: &Client, session: SessionId, path: &str) -> Result<Option<Stat>, Error> {
-    client.exists(path).in_session(session).resend().retry_throttled().await
+    client.exists(path).in_session(session).retry_throttled().await
 }

@@ -15,7 +15,7 @@
 
 use crate::{
     SessionId,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::{CreateMode, ErrorCode},
     recipes::support::{
         cleanup::child,
@@ -202,7 +202,8 @@ impl Witness {
 }
 
 fn is_default_acl_unusable(error: &Error) -> bool {
-    is_acl_needed(error) || matches!(error, Error::Invalid(invalid) if **invalid == InvalidRequest::BareSecret)
+    is_acl_needed(error)
+        || matches!(error.kind(), ErrorKind::Invalid(invalid) if **invalid == InvalidRequest::BareSecret)
 }
 
 /// Checks the whole name, because a program's own node must be neither hidden nor deleted.

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 
-use crate::client::Error;
+use crate::client::{Error, ErrorKind};
 
 /// Encodes and decodes a value as the data of a node.
 ///
@@ -91,7 +91,7 @@ impl CodecError {
 
 impl From<CodecError> for Error {
     fn from(CodecError(why): CodecError) -> Self {
-        Self::NotAValue(why.into())
+        ErrorKind::NotAValue(why.into()).into()
     }
 }
 

@@ -17,7 +17,7 @@ const DEFAULT_MAX_UNPACKED_BYTES: usize = 16 << 20;
 /// # use zk_proto::recipes::{Gzip, SharedValue, Utf8, ValueCodec};
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let routes = SharedValue::new(&client, "/app/routes", Gzip::new(Utf8))?;
-/// routes.set(&"/orders 10.0.0.1".to_owned()).await?.into_result()?;
+/// routes.set(&"/orders 10.0.0.1".to_owned()).await?;
 ///
 /// let (data, _) = client.get_data("/app/routes").await?;
 /// assert_eq!(Gzip::new(Utf8).read(&data)?, "/orders 10.0.0.1");

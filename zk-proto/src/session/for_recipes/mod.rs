@@ -28,9 +28,4 @@ impl<T, W: Clone> Session<T, W> {
         let id_bytes = self.auths.iter().map(Auth::id_bytes).sum();
         (self.config.limits.send_frame_bytes, id_bytes)
     }
-
-    /// Counts a write that a recipe has given up. The session may have ended by now.
-    pub(crate) fn count_abandoned_write(&mut self) {
-        self.stats.abandoned_writes += 1;
-    }
 }

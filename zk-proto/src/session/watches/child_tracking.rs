@@ -223,7 +223,7 @@ impl<W: Clone> Registry<W> {
             WatchedEventKind::NodeChildrenChanged => return self.track_child_event(path, follows_derived_event),
             WatchedEventKind::NodeCreated => self.track_creation(path),
             WatchedEventKind::NodeDeleted => self.track_deletion(path),
-            WatchedEventKind::NodeDataChanged | WatchedEventKind::Resync | WatchedEventKind::Unsupported => {}
+            WatchedEventKind::NodeDataChanged => {}
         }
         PersistentDelivery::Deliver
     }

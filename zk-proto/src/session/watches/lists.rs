@@ -76,7 +76,6 @@ pub(super) fn fired_lists(kind: WatchedEventKind) -> ListSet {
         WatchedEventKind::NodeCreated | WatchedEventKind::NodeDataChanged => ListSet::of(List::Data),
         WatchedEventKind::NodeDeleted => ListSet::of(List::Data).with(List::Child),
         WatchedEventKind::NodeChildrenChanged => ListSet::of(List::Child),
-        WatchedEventKind::Resync | WatchedEventKind::Unsupported => ListSet::EMPTY,
     }
 }
 
@@ -89,7 +88,6 @@ pub(super) fn receives(watch: WatchKind, event: WatchedEventKind) -> bool {
         }
         WatchedEventKind::NodeDeleted => watch != WatchKind::PersistentRecursive,
         WatchedEventKind::NodeChildrenChanged => matches!(watch, WatchKind::Child | WatchKind::Persistent),
-        WatchedEventKind::Resync | WatchedEventKind::Unsupported => false,
     }
 }
 

@@ -85,6 +85,9 @@ pub(super) struct Registry<W> {
     /// For each path, its first watch in `slots`, and the server's lists that it is or may be on.
     paths: Paths,
     recursive: RecursiveWatches,
+    /// The watches that have ended with their session, and their paths. `None` unless a client
+    /// wants them for its errors.
+    ended: Option<Vec<(W, Text)>>,
     /// Whether the server is known to keep all kinds of watches on one path: ZooKeeper since 3.9,
     /// and ClickHouse Keeper.
     server_keeps_all_kinds: bool,
@@ -126,6 +129,7 @@ impl<W> Registry<W> {
             slots: Slots::new(),
             paths: Paths::new(key),
             recursive: RecursiveWatches { count: 0, max_path_len: 0 },
+            ended: None,
             server_keeps_all_kinds: false,
             events_have_zxid: false,
             persistent_unsupported: false,
@@ -144,6 +148,16 @@ impl<W: Clone> Registry<W> {
     /// Forgets every watch. Ids that were in use are not reused. Keeps `persistent_unsupported`,
     /// which describes the servers rather than one session or connection.
     pub(super) fn clear(&mut self) {
+        if let Some(ended) = &mut self.ended {
+            let mut cursor = 0;
+            while let Some((id, next)) = self.slots.next(cursor, |_| true) {
+                let named = |watch: &Watch<W>| {
+                    (watch.handle.clone(), watch.strip_chroot(&Text::from(self.paths.text(watch.path))))
+                };
+                ended.extend(self.slots.get(id).map(named));
+                cursor = next;
+            }
+        }
         self.slots.clear();
         self.paths.clear();
         self.recursive = RecursiveWatches::default();
@@ -220,16 +234,16 @@ impl<W: Clone> Registry<W> {
     }
 
     /// Iterates over the confirmed persistent watches. `cursor` starts at 0. Returns
-    /// a watch's handle and path, and the cursor for the next call.
-    pub(super) fn next_persistent(&self, cursor: usize) -> Option<(W, Text, usize)> {
+    /// a watch's handle, and the cursor for the next call.
+    pub(super) fn next_persistent(&self, cursor: usize) -> Option<(W, usize)> {
         let (id, next) = self.slots.next(cursor, Watch::is_confirmed_persistent)?;
         let watch = self.slots.get(id)?;
-        Some((watch.handle.clone(), watch.strip_chroot(&Text::from(self.paths.text(watch.path))), next))
+        Some((watch.handle.clone(), next))
     }
 
     /// Records that the server does not support persistent watches, and drops the confirmed ones.
-    /// Returns their handles and paths.
-    pub(super) fn drop_persistent(&mut self) -> Vec<(W, Text)> {
+    /// Returns their handles.
+    pub(super) fn drop_persistent(&mut self) -> Vec<W> {
         self.persistent_unsupported = true;
         self.server_refuses_persistent = true;
         let mut dropped = Vec::new();
@@ -237,7 +251,7 @@ impl<W: Clone> Registry<W> {
         while let Some((id, next)) = self.slots.next(cursor, Watch::is_confirmed_persistent) {
             if let Some(watch) = self.slots.get(id) {
                 let path = watch.path;
-                dropped.push((watch.handle.clone(), watch.strip_chroot(&Text::from(self.paths.text(path)))));
+                dropped.push(watch.handle.clone());
                 self.remove(id, path);
                 self.paths.get_mut(path).on_server.remove_all(PERSISTENT_LISTS);
                 self.forget_path_if_unused(path);

@@ -18,7 +18,7 @@ use crate::{
     session::{
         Session,
         error::Violation,
-        event::{Event, WatchedEvent, WatchedEventKind},
+        event::{Event, WatchGap, WatchedEventKind},
         link::phase::{Phase, Ready, SendState},
         requests::entry::{Internal, Owner},
     },
@@ -45,7 +45,7 @@ impl<T, W: Clone> Session<T, W> {
         }
         let emit_event = |watch, event| {
             self.stats.watch_events += 1;
-            self.events.push_back(Event::Watch { watch, event });
+            self.events.push_back(Event::Watch { watch, event: Ok(event) });
         };
         let unused_watches = self.watches.get_or_create().fire(kind, &path, zxid, may_be_catch_up, emit_event);
         for unused in unused_watches {
@@ -135,7 +135,7 @@ impl<T, W: Clone> Session<T, W> {
         let outcome = if error == ErrorCode::Ok { Ok(input.get()?) } else { Err(error) };
         let emit_event = |watch, event| {
             self.stats.watch_events += 1;
-            self.events.push_back(Event::Watch { watch, event });
+            self.events.push_back(Event::Watch { watch, event: Ok(event) });
         };
         let watch_to_set =
             self.watches.get_or_create().handle_tracker_stat(tracker, outcome, self.last_zxid, emit_event);
@@ -166,9 +166,8 @@ impl<T, W: Clone> Session<T, W> {
 
     /// Ends each persistent watch with an `Unsupported` event.
     pub(in crate::session) fn drop_persistent_watches(&mut self) {
-        for (watch, path) in self.watches.get_or_create().drop_persistent() {
-            let event = WatchedEvent { kind: WatchedEventKind::Unsupported, path, zxid: None };
-            self.events.push_back(Event::Watch { watch, event });
+        for watch in self.watches.get_or_create().drop_persistent() {
+            self.events.push_back(Event::Watch { watch, event: Err(WatchGap::Unsupported) });
         }
     }
 
@@ -176,10 +175,22 @@ impl<T, W: Clone> Session<T, W> {
     /// changes. `self.resync` is the position in the registry at which to continue.
     pub(in crate::session) fn next_resync(&mut self) -> Option<Event<T, W>> {
         let slot = self.resync.take()?;
-        let (watch, path, next_slot) = self.watches.next_persistent(slot)?;
+        let (watch, next_slot) = self.watches.next_persistent(slot)?;
         self.resync = Some(next_slot);
         self.stats.watch_events += 1;
-        Some(Event::Watch { watch, event: WatchedEvent { kind: WatchedEventKind::Resync, path, zxid: None } })
+        Some(Event::Watch { watch, event: Err(WatchGap::Resync) })
+    }
+
+    /// Makes the session remember the paths of the watches that end with it.
+    #[cfg(feature = "client")]
+    pub(crate) fn name_ended_watches(&mut self) {
+        self.watches.get_or_create().ended.get_or_insert_default();
+    }
+
+    /// Returns the watches that have ended with their session, with their paths.
+    #[cfg(feature = "client")]
+    pub(crate) fn take_ended_watches(&mut self) -> Vec<(W, crate::wire::Text)> {
+        self.watches.existing().and_then(|registry| registry.ended.as_mut()).map(core::mem::take).unwrap_or_default()
     }
 }
 

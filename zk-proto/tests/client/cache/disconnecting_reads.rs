@@ -10,6 +10,7 @@
 //! shrunk, or after a back-off. Each back-off doubles the one before, and jitter shortens it by up
 //! to half.
 
+use super::unreadable_nodes::unreadable_paths;
 use crate::prelude::*;
 
 const BAD_NODE: &str = "/t/50";
@@ -29,9 +30,7 @@ async fn prepare(env: &TestEnv, ops: &'static [OpCode]) {
 
 #[test]
 fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
-    // Of the 102 nodes, the cache misses the child of `BAD_NODE`. If data reads fail, it misses
-    // `BAD_NODE` too.
-    for (ops, readable) in [(DATA_READS, 100), (CHILD_READS, 101)] {
+    for ops in [DATA_READS, CHILD_READS] {
         // Tests the default, one recursive watch, and then separate watches on each node.
         for configure in [|builder| builder, TreeCacheBuilder::watch_each_node] {
             run(async |env| {
@@ -39,8 +38,9 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
                 let cache = configure(TreeCache::builder(&env.client, "/t").unwrap()).start();
 
                 let view = cache.synced().await.unwrap();
-                assert_eq!((view.len(), view.errors().len()), (readable, 1));
-                assert!(matches!(view.errors()[BAD_NODE], Error::LostRepeatedly { .. }));
+                // Of the 102 nodes, the cache misses the child of `BAD_NODE`.
+                assert_eq!((view.len(), unreadable_paths(&view)), (101, vec![BAD_NODE]));
+                assert!(matches!(view.get(BAD_NODE).unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
 
                 // These writes must not trigger retries, because the size stays at five bytes.
                 for _ in 0..30 {
@@ -55,7 +55,8 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
                 env.clear_fault_filter();
                 // Longer than the fifth back-off, which is at most 480 s.
                 env.sleep_ms(600_000).await;
-                assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (102, 0));
+                let view = cache.snapshot().unwrap();
+                assert_eq!((view.len(), unreadable_paths(&view)), (102, vec![]));
             });
         }
     }
@@ -76,7 +77,8 @@ fn a_tree_cache_notices_at_once_that_the_node_has_shrunk_or_is_gone() {
             // Far shorter than the back-off, so only the watch event can trigger the recovery.
             env.sleep_ms(1).await;
 
-            assert_eq!((cache.snapshot().len(), cache.snapshot().errors().len()), (nodes, 0));
+            let view = cache.snapshot().unwrap();
+            assert_eq!((view.len(), unreadable_paths(&view)), (nodes, vec![]));
         });
     }
 }
@@ -88,8 +90,8 @@ fn a_node_cache_reports_the_error_and_backs_off() {
         let [bad, harmless] = [BAD_NODE, "/t/1"].map(|path| NodeCache::new(&env.client, path).unwrap());
 
         env.sleep_ms(300_000).await;
-        assert!(matches!(bad.current().trouble, Some(Error::LostRepeatedly { .. })));
-        assert_eq!(harmless.current().data().unwrap(), "large");
+        assert!(matches!(bad.snapshot().unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
+        assert_eq!(harmless.snapshot().unwrap().data().unwrap(), "large");
         // The first error takes six disconnects. A node cache keeps its count of lost reads between
         // retries, so each retry causes only one more. The back-off grows from 1 s to 64 s, so at
         // most 14 retries fit into 300 s.
@@ -98,7 +100,7 @@ fn a_node_cache_reports_the_error_and_backs_off() {
         env.clear_fault_filter();
         // Just over the longest back-off.
         env.sleep_ms(65_000).await;
-        assert!(!bad.current().is_stale);
-        assert_eq!(bad.current().trouble, None);
+        assert!(!bad.snapshot().unwrap().is_stale);
+        assert_eq!(bad.snapshot().unwrap().trouble, None);
     });
 }

@@ -1,12 +1,12 @@
 //! Caches under load and concurrent changes.
 
-use std::{future::poll_fn, pin::pin};
+use std::{collections::BTreeSet, future::poll_fn, pin::pin};
 
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use zk_proto::{
-    Error, Limits,
+    ErrorKind, Limits,
     client::Builder,
-    recipes::{ChildrenCache, TreeCache},
+    recipes::{CacheEvent, ChildrenCache, TreeCache},
 };
 
 use crate::support::{cluster::SECOND, edge_cases::cluster_and_two_clients};
@@ -30,7 +30,7 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
     // Let the tasks fill the queue, but continue before the first reply.
     sleep(round_trip / 2).await;
     // `send` respects the limit, so it shows that the queue is full.
-    assert_eq!(client.exists("/").send().await, Err(Error::Full));
+    assert_eq!(client.exists("/").send().await, Err(ErrorKind::Full.into()));
 
     let view = ChildrenCache::new(&client, "/members").unwrap().synced().await.unwrap();
 
@@ -39,23 +39,19 @@ async fn a_cache_is_complete_when_synced_although_the_send_queue_was_full() {
 
 /// If the caller is on another thread than the driver, each needless wake is a context switch.
 #[tokio::test(start_paused = true)]
-async fn a_loading_cache_wakes_callers_of_changed_but_not_of_synced() {
+async fn a_loading_cache_wakes_readers_of_events_but_not_callers_of_synced() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     let paths: Vec<_> = (0..500).map(|number| format!("/tree/{number}")).collect();
     paths.iter().fold(operator.multi().create("/tree", b""), |multi, path| multi.create(path, b"")).await.unwrap();
     cluster.delay_replies(SECOND / 20);
     let cache = TreeCache::new(&client, "/tree").unwrap();
-    let observed = cache.clone();
-    let partial_views = tokio::spawn(async move {
-        let mut view = observed.snapshot();
-        let mut count = 0;
-        loop {
-            view = observed.changed(&view).await.unwrap();
-            if view.synced().is_some() {
-                return count;
-            }
-            count += 1;
+    let mut events = cache.events();
+    let steps = tokio::spawn(async move {
+        let mut arrivals = BTreeSet::new();
+        while let Some(CacheEvent::Added { .. }) = events.next().await {
+            arrivals.insert(Instant::now());
         }
+        arrivals.len()
     });
 
     let mut synced = pin!(cache.synced());
@@ -67,19 +63,20 @@ async fn a_loading_cache_wakes_callers_of_changed_but_not_of_synced() {
     .await;
 
     assert_eq!(view.unwrap().len(), 501);
-    assert_eq!(polls, 2, "one poll starts the wait, and one ends it");
-    let partial_views = partial_views.await.unwrap();
-    assert!(partial_views >= 3, "the load had only {partial_views} steps");
+    assert_eq!(polls, 3, "one poll starts the wait, one follows the load, and one the turn of the driver");
+    let steps = steps.await.unwrap();
+    assert!(steps >= 3, "the load had only {steps} steps");
 }
 
 /// Changes arrive faster than replies, so the cache always has reads in flight. `synced` must wait
-/// only for the initial tree, or it would never return.
+/// only for the changes that the client knew of, or it would never return.
 #[tokio::test(start_paused = true)]
 async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     operator.multi().create("/jobs", b"").create("/jobs/old", b"").create("/jobs/old/state", b"").await.unwrap();
     cluster.delay_replies(SECOND / 20);
     let cache = TreeCache::new(&client, "/jobs").unwrap();
+    let mut synced = pin!(cache.synced());
     let mut writes = Vec::new();
 
     // Add a job every 10 ms for 2 s, which is 40 round trips of 50 ms. The first read of this small
@@ -91,8 +88,8 @@ async fn a_cache_gets_synced_while_nodes_with_children_are_added() {
         // initial tree. Awaiting the write would slow the loop to one job per round trip.
         writes.push(operator.multi().create(&path, b"").create(&state, b"").set_data("/jobs/old", b"", None).send());
         // This timeout is also the pause between two jobs.
-        if let Ok(view) = timeout(SECOND / 100, cache.synced()).await {
-            assert!(view.unwrap().get("/jobs/old/state").is_some());
+        if let Ok(view) = timeout(SECOND / 100, &mut synced).await {
+            assert!(view.unwrap().get("/jobs/old/state").unwrap().is_some());
             return;
         }
     }

@@ -12,7 +12,7 @@ fn caches_keep_only_the_data_alive() {
             NodeCache::new(client, "/a").unwrap().when(|view| view.data().cloned()).await.unwrap()
         });
         let of_tree_cache = pinned_after_large_read(data_bytes, async |client| {
-            TreeCache::new(client, "/a").unwrap().synced().await.unwrap().get("/a").unwrap().data.clone()
+            TreeCache::new(client, "/a").unwrap().synced().await.unwrap().get("/a").unwrap().unwrap().data.clone()
         });
         for pinned in [of_node_cache, of_tree_cache] {
             assert!((data_bytes..data_bytes + 100).contains(&pinned), "{pinned} bytes for {data_bytes}");
@@ -29,8 +29,9 @@ fn a_cache_copies_data_once() {
         let cache = NodeCache::new(&client, "/a").unwrap();
         server.run_until_idle();
 
-        let copies =
-            count_copies(&mut server, data_bytes, || assert_eq!(cache.current().data().unwrap().len(), data_bytes));
+        let copies = count_copies(&mut server, data_bytes, || {
+            assert_eq!(cache.snapshot().unwrap().data().unwrap().len(), data_bytes)
+        });
 
         assert_eq!(copies, 1, "{data_bytes} bytes");
     }
@@ -46,7 +47,7 @@ fn a_cache_of_one_node_does_not_grow_with_its_updates() {
                 env.other_client.set_data("/a", b"new").await.unwrap();
                 env.sleep_ms(1).await;
             }
-            assert_eq!(cache.get("/a").unwrap().stat.version, updates);
+            assert_eq!(cache.get("/a").unwrap().unwrap().stat.version, updates);
             cache
         }))
     };

@@ -9,5 +9,6 @@ mod rejected_nodes;
 mod resync_costs;
 mod slow_readers;
 mod successors;
+mod unreadable_nodes;
 mod views;
 mod withheld_events;

@@ -31,7 +31,7 @@ fn a_rejected_node_is_not_downloaded_at_first_after_a_change_or_after_an_expiry(
 
                 let view = cache.synced().await.unwrap();
                 assert_eq!(view.iter().map(|(path, _)| path).collect::<Vec<_>>(), ["/t", "/t/blob/setting"]);
-                assert_eq!(view.get("/t/blob/setting").unwrap().data, "small");
+                assert_eq!(view.get("/t/blob/setting").unwrap().unwrap().data, "small");
                 let received = env.client.metrics().bytes_received;
                 assert!(received < BLOB_BYTES as u64, "{received} bytes");
             };
@@ -55,7 +55,7 @@ fn a_node_that_the_filter_accepts_while_its_stat_is_read_appears_with_its_data()
 
         let cache = TreeCache::builder(&env.client, "/t").unwrap().accept(accept).start();
 
-        assert_eq!(cache.synced().await.unwrap().get("/t/blob").unwrap().data.len(), BLOB_BYTES);
+        assert_eq!(cache.synced().await.unwrap().get("/t/blob").unwrap().unwrap().data.len(), BLOB_BYTES);
     });
 }
 

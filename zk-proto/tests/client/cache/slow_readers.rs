@@ -97,3 +97,20 @@ fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
     });
 }
+
+#[test]
+fn an_event_stream_keeps_its_cache_running_until_it_is_dropped() {
+    run(async |env| {
+        env.other_client.create("/t", b"").await.unwrap();
+        let mut events = ChildrenCache::new(&env.client, "/t").unwrap().events();
+        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+        env.wait_for_retries().await;
+
+        env.other_client.create("/t/a", b"").await.unwrap();
+        assert_eq!(events.next().await.unwrap().name(), Some("a"));
+
+        drop(events);
+        env.wait_for_retries().await;
+        assert_eq!(env.server().watches().len(), 0);
+    });
+}

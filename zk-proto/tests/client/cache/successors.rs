@@ -33,9 +33,9 @@ fn a_children_cache_publishes_a_removal_with_the_known_additions() {
             env.other_client.multi().delete("/t/old", None).create("/t/a", b"").create("/t/b", b"").await.unwrap();
             let view = cache.changed(&before).await.unwrap();
 
-            assert!(view.get("old").is_none());
-            assert!(view.get("a").is_some());
-            assert!(view.get("b").is_some());
+            assert!(view.get("old").unwrap().is_none());
+            assert!(view.get("a").unwrap().is_some());
+            assert!(view.get("b").unwrap().is_some());
             assert!(!view.is_stale());
         });
     }
@@ -54,11 +54,11 @@ fn no_view_of_a_tree_lacks_both_a_node_and_its_successor() {
             // waiting only for the read of `/t/zone` would not be enough.
             env.other_client.create("/t/zone/new", b"").parents().await.unwrap();
             env.other_client.delete("/t/old").await.unwrap();
-            while view.get("/t/old").is_some() {
+            while view.get("/t/old").unwrap().is_some() {
                 view = cache.changed(&view).await.unwrap();
             }
 
-            assert!(view.get("/t/zone/new").is_some() && !view.is_stale(), "{view:?}");
+            assert!(view.get("/t/zone/new").unwrap().is_some() && !view.is_stale(), "{view:?}");
         });
     }
 }
@@ -73,8 +73,8 @@ fn a_root_that_one_transaction_replaces_is_absent_until_it_is_read_again() {
 
         env.other_client.multi().delete("/t", None).create("/t", b"new").await.unwrap();
 
-        assert!(cache.changed(&before).await.unwrap().get("/t").is_none());
-        assert_eq!(cache.caught_up().await.unwrap().get("/t").unwrap().data, "new");
+        assert!(cache.changed(&before).await.unwrap().get("/t").unwrap().is_none());
+        assert_eq!(cache.caught_up().await.unwrap().get("/t").unwrap().unwrap().data, "new");
     });
 }
 
@@ -93,9 +93,9 @@ fn an_unreadable_new_node_holds_back_no_removal() {
         // Far less than the 1 s after which the removal would be published anyway.
         env.sleep_ms(100).await;
 
-        let view = cache.snapshot();
-        assert_eq!(view.len(), 0);
-        assert_eq!(view.errors().count(), 1);
+        let view = cache.snapshot().unwrap();
+        assert_eq!(Vec::from_iter(view.names()), ["new"]);
+        assert_eq!(view.get("new").unwrap_err().code(), Some(ErrorCode::NoAuth));
         assert!(!view.is_stale());
     });
 }
@@ -113,7 +113,7 @@ fn a_removal_waits_a_second_for_slow_new_nodes_and_then_the_view_is_stale() {
         let view = cache.changed(&before).await.unwrap();
 
         assert_eq!(env.now().saturating_since(began).as_secs(), 1);
-        assert!(view.get("old").is_none() && view.is_stale());
+        assert!(view.get("old").unwrap().is_none() && view.is_stale());
         assert_eq!(cache.synced().await.unwrap().len(), 60);
     });
 }
@@ -141,10 +141,10 @@ fn steady_changes_neither_hold_back_a_removal_nor_make_the_view_stale() {
                 }
                 env.sleep_ms(step_ms).await;
 
-                assert!(!cache.snapshot().is_stale());
+                assert!(!cache.snapshot().unwrap().is_stale());
                 // 30 steps sleep for at most 750 ms, less than the 1 s that a removal may wait.
                 if number >= REMOVAL_STEP + 30 {
-                    assert!(cache.get("old").is_none());
+                    assert!(cache.get("old").unwrap().is_none());
                 }
             }
         });

@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-const NO_AUTH: Error = Error::Server(ErrorCode::NoAuth);
+const NO_AUTH: ErrorKind = ErrorKind::Server(ErrorCode::NoAuth);
 
 /// Gives the caches ample time to receive events and read the changed nodes.
 async fn let_caches_catch_up(env: &TestEnv) {
@@ -76,7 +76,7 @@ fn a_resync_rereads_only_changed_or_small_nodes() {
             let_caches_catch_up(&env).await;
 
             assert_eq!(counted, expected);
-            let data = ["0", "1", "2"].map(|name| cache.get(name).unwrap().data.clone());
+            let data = ["0", "1", "2"].map(|name| cache.get(name).unwrap().unwrap().data.clone());
             assert_eq!(data, [vec![b'x'; bytes], vec![b'y'; bytes], b"watched".to_vec()]);
         });
     }
@@ -104,13 +104,13 @@ fn a_node_cache_reads_large_data_again_only_if_it_differs() {
     run(async |env| {
         create_children(&env, 1, 1_000).await;
         let cache = NodeCache::new(&env.client, "/t/0").unwrap();
-        let first = cache.when(|view| view.is_initialized().then(|| view.clone())).await.unwrap();
+        let first = cache.synced().await.unwrap();
 
         assert_eq!(count_reads(&env, env.drop_connection()).await, Reads { get_data: 0, exists: 1 });
-        assert_eq!(cache.current(), first);
+        assert_eq!(cache.snapshot().unwrap(), first);
         // Here, `count_reads` only serves to wait until the cache has caught up.
         count_reads(&env, env.while_disconnected(env.other_client.set_data("/t/0", b"new"))).await;
-        assert_eq!(cache.current().data().unwrap(), "new");
+        assert_eq!(cache.snapshot().unwrap().data().unwrap(), "new");
     });
 }
 
@@ -137,7 +137,7 @@ fn a_resync_notices_a_restore_that_uses_the_same_zxids_and_versions() {
         env.sleep_ms(10_000).await;
 
         assert_eq!((lost.mzxid, lost.version), (kept.mzxid, kept.version));
-        assert_eq!([&tree.get("/t/0").unwrap().data, node.current().data().unwrap()], [&second; 2]);
+        assert_eq!([&tree.get("/t/0").unwrap().unwrap().data, node.snapshot().unwrap().data().unwrap()], [&second; 2]);
     });
 }
 
@@ -150,7 +150,7 @@ fn a_resync_notices_that_a_node_has_become_unreadable() {
 
         env.while_disconnected(env.hide_by_acl("/t/0")).await;
 
-        assert_eq!(cache.synced().await.unwrap().errors()["/t/0"], NO_AUTH);
+        assert_eq!(cache.synced().await.unwrap().get("/t/0"), Err(NO_AUTH.into()));
     });
 }
 
@@ -168,7 +168,10 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         let sets = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::set_data(path, b"y", None)));
         // Each of the two caches reads each changed node.
         assert_eq!(count_reads(&env, sets).await, Reads { get_data: 2 * 2_000, exists: 0 });
-        assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 2_000);
+        assert_eq!(
+            tree.snapshot().unwrap().iter().filter(|(_, node)| node.as_ref().unwrap().data == "y").count(),
+            2_000
+        );
         let deletes = env.other_client.multi().ops(child_paths(2_000).map(|path| Op::delete(path, None)));
         // The tree cache needs no read for a deletion. The children cache must keep a child that
         // the same transaction has recreated, so it waits for all events of the transaction. They
@@ -176,10 +179,10 @@ fn in_a_burst_a_change_costs_one_read_and_deletions_cost_at_most_one() {
         assert_eq!(count_reads(&env, deletes).await, Reads { get_data: 1, exists: 0 });
 
         // The remaining 1,000 children, and the root.
-        assert_eq!(tree.snapshot().len(), 1_001);
-        assert_eq!(children_cache.snapshot().len(), 1_000);
+        assert_eq!(tree.snapshot().unwrap().len(), 1_001);
+        assert_eq!(children_cache.snapshot().unwrap().len(), 1_000);
         assert_eq!(
-            (tree.snapshot().synced(), children_cache.snapshot().synced()),
+            (tree.snapshot().unwrap().synced(), children_cache.snapshot().unwrap().synced()),
             last_resync_zxids,
             "a burst caused a resync"
         );
@@ -204,10 +207,11 @@ fn views_fail_until_they_may_read_their_root() {
                 map.ready().await.map(|view| view.iter().count()),
                 members.synced().await.map(|view| view.len()),
             ]
+            .map(|size| size.map_err(|error| error.kind().clone()))
         };
 
         assert_eq!(sizes().await, [const { Err(NO_AUTH) }; 4]);
-        assert!(map.current().is_stale() && !tree.snapshot().is_initialized());
+        assert_eq!([map.current().err(), tree.snapshot().err()], [Some(NO_AUTH.into()), Some(NO_AUTH.into())]);
         env.unhide("/t").await;
         // An ACL change causes no event. A cache retries a denied read, at first within 1 s.
         env.sleep_ms(3_000).await;
@@ -218,7 +222,7 @@ fn views_fail_until_they_may_read_their_root() {
         env.sleep_ms(60_000).await;
         // The map stays ready with its last entries, and only becomes stale.
         assert_eq!(sizes().await, [Err(NO_AUTH), Err(NO_AUTH), Ok(3), Err(NO_AUTH)]);
-        assert!(map.current().is_stale() && children_cache.snapshot().len() == 3);
+        assert!(map.current().unwrap().is_stale() && children_cache.snapshot().unwrap().len() == 3);
         env.other_client.create("/t/new", b"x").await.unwrap();
         env.unhide("/t").await;
         // The back-off has grown by now, but never exceeds 64 s.
@@ -257,11 +261,14 @@ fn a_fresh_view_never_shows_a_dangling_pointer() {
             env.other_client.delete(&format!("{app}/v1")).await.unwrap();
         }
 
-        while apps.iter().any(|app| view.get(&format!("{app}/v1")).is_some()) {
+        while apps.iter().any(|app| view.get(&format!("{app}/v1")).unwrap().is_some()) {
             view = cache.changed(&view).await.unwrap();
             for app in apps {
-                let version = String::from_utf8_lossy(&view.get(&format!("{app}/current")).unwrap().data);
-                assert!(!view.is_stale() && view.get(&format!("{app}/{version}")).is_some(), "{app} lacks {version}");
+                let version = String::from_utf8_lossy(&view.get(&format!("{app}/current")).unwrap().unwrap().data);
+                assert!(
+                    !view.is_stale() && view.get(&format!("{app}/{version}")).unwrap().is_some(),
+                    "{app} lacks {version}"
+                );
             }
         }
     });
@@ -280,7 +287,8 @@ fn a_removal_that_waits_for_an_addition_is_not_applied_during_an_outage() {
         env.other_client.create("/t/old", b"").parents().await.unwrap();
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         cache.synced().await.unwrap();
-        let shown = || Shown { old: cache.get("/t/old").is_some(), new: cache.get("/t/new").is_some() };
+        let shown =
+            || Shown { old: cache.get("/t/old").unwrap().is_some(), new: cache.get("/t/new").unwrap().is_some() };
         // The removal of `/t/old` waits only if the cache already knows of `/t/new`, whose event
         // comes later. So the transaction begins by creating `/t/first`: the cache handles changes
         // in order, and all three events arrive while it reads that node. The removal then waits
@@ -321,7 +329,7 @@ fn replacing_a_tree_in_one_transaction_costs_one_read_per_node_and_hides_no_chil
 
         let reads = count_reads(&env, async {
             swap.await.unwrap();
-            while view.iter().any(|(_, node)| node.data != "y") {
+            while view.iter().any(|(_, node)| node.as_ref().unwrap().data != "y") {
                 view = children_cache.changed(&view).await.unwrap();
                 assert_eq!(view.len(), 300);
             }
@@ -330,7 +338,7 @@ fn replacing_a_tree_in_one_transaction_costs_one_read_per_node_and_hides_no_chil
 
         // The root and its children.
         assert_eq!(reads.get_data, 301);
-        assert_eq!(tree.snapshot().iter().filter(|(_, node)| node.data == "y").count(), 300);
+        assert_eq!(tree.snapshot().unwrap().iter().filter(|(_, node)| node.as_ref().unwrap().data == "y").count(), 300);
     });
 }
 
@@ -345,7 +353,7 @@ fn a_children_cache_stays_fresh_when_it_switches_to_one_watch() {
         let_caches_catch_up(&env).await;
 
         // An unchanged zxid shows that there was no resync, so the view was never stale.
-        assert_eq!((cache.snapshot().len(), cache.snapshot().synced()), (101, before.synced()));
+        assert_eq!((cache.snapshot().unwrap().len(), cache.snapshot().unwrap().synced()), (101, before.synced()));
         assert_eq!(env.server().watches().len(), 1);
     });
 }
@@ -390,7 +398,7 @@ fn an_unreadable_child_makes_a_cache_check_its_root_early() {
         let children_cache = ChildrenCache::new(&env.client, "/t").unwrap();
         // Let the periodic checks of both caches get past the root, and start on the children.
         env.sleep_ms(30_000).await;
-        assert!(!map.current().is_stale() && !children_cache.snapshot().is_stale());
+        assert!(!map.current().unwrap().is_stale() && !children_cache.snapshot().unwrap().is_stale());
 
         for path in child_paths(200).chain(["/t".to_owned()]) {
             env.hide_by_acl(&path).await;
@@ -398,7 +406,7 @@ fn an_unreadable_child_makes_a_cache_check_its_root_early() {
         // Long enough for each cache to check a child, but far too short to finish the round.
         env.sleep_ms(15_000).await;
 
-        assert!(map.current().is_stale() && children_cache.snapshot().is_stale());
+        assert!(map.current().unwrap().is_stale() && children_cache.snapshot().unwrap().is_stale());
     });
 }
 
@@ -416,7 +424,7 @@ fn holders_that_take_turns_lose_no_addition_to_cached_values() {
                 let guard = lock.acquire().await.unwrap();
                 let view = cache.caught_up().await.unwrap();
                 let append = |path: String| {
-                    let longer = [&view.get(&path).unwrap().data[..], b"x"].concat();
+                    let longer = [&view.get(&path).unwrap().unwrap().data[..], b"x"].concat();
                     Op::set_data(path, longer, None)
                 };
                 guard.transaction().ops(child_paths(NODES).map(append)).await.unwrap();
@@ -433,7 +441,7 @@ fn holders_that_take_turns_lose_no_addition_to_cached_values() {
 }
 
 #[test]
-fn synced_returns_at_once_while_a_loaded_cache_reads_a_change() {
+fn synced_waits_while_a_loaded_cache_reads_a_change_and_a_local_read_does_not() {
     run(async |env| {
         create_children(&env, 1, 1).await;
         let tree = TreeCache::new(&env.client, "/t").unwrap();
@@ -443,9 +451,11 @@ fn synced_returns_at_once_while_a_loaded_cache_reads_a_change() {
 
         env.client.set_data("/t/0", b"new").await.unwrap();
 
-        assert_eq!(poll_once(tree.synced()).await.unwrap().unwrap().get("/t/0").unwrap().data, "x");
-        assert_eq!(poll_once(node.synced()).await.unwrap().unwrap().data().unwrap(), "x");
-        assert_eq!(tree.caught_up().await.unwrap().get("/t/0").unwrap().data, "new");
+        assert_eq!(tree.get("/t/0").unwrap().unwrap().data, "x");
+        assert_eq!(node.snapshot().unwrap().data().unwrap(), "x");
+        let (tree_view, node_view) = zip(tree.synced(), node.synced()).await;
+        assert_eq!(tree_view.unwrap().get("/t/0").unwrap().unwrap().data, "new");
+        assert_eq!(node_view.unwrap().data().unwrap(), "new");
     });
 }
 
@@ -453,7 +463,7 @@ fn synced_returns_at_once_while_a_loaded_cache_reads_a_change() {
 fn a_node_cache_is_synced_once_it_has_read_the_node_even_a_missing_one() {
     run(async |env| {
         let cache = NodeCache::new(&env.client, "/t").unwrap();
-        assert!(cache.snapshot().is_stale() && !cache.snapshot().is_initialized());
+        assert_eq!(cache.snapshot(), Err(ErrorKind::NotLoaded.into()));
         assert_eq!(cache.synced().await.unwrap().node, NodeState::Absent);
 
         env.while_disconnected(env.other_client.create("/t", b"new")).await.unwrap();
@@ -477,6 +487,6 @@ fn new_credentials_make_a_cache_read_a_denied_child() {
         env.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
         env.sleep_ms(100).await;
 
-        assert!(cache.get("/t/a").is_some());
+        assert!(cache.get("/t/a").unwrap().is_some());
     });
 }

@@ -18,7 +18,7 @@ fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
             env.other_client.create("/b", b"old").await.unwrap();
             let cache = NodeCache::new(&env.client, "/a").unwrap();
             // A plain watch has no checks, so `/b` shows whether the server withholds the event.
-            let (_, _, mut watch) = env.client.get_data("/b").watch().await.unwrap();
+            let (_, _, watch) = env.client.get_data("/b").watch().await.unwrap();
             env.sleep_ms(DELIVERY_MS).await;
 
             env.while_disconnected(async {
@@ -28,11 +28,11 @@ fn a_cache_finds_a_change_whose_replayed_event_was_withheld() {
                 }
             })
             .await;
-            assert_eq!(env.timeout_ms(MAX_DETECTION_MS, watch.next()).await.is_none(), is_withheld);
+            assert_eq!(env.timeout_ms(MAX_DETECTION_MS, watch.changed()).await.is_none(), is_withheld);
             env.unhide("/a").await;
             env.sleep_ms(2 * MAX_DETECTION_MS).await;
 
-            assert_eq!(cache.current().data().unwrap(), "new");
+            assert_eq!(cache.snapshot().unwrap().data().unwrap(), "new");
         });
     }
 }
@@ -53,12 +53,12 @@ async fn tree_cache(env: &TestEnv, watches: Watches) -> TreeCache {
 
 #[track_caller]
 fn assert_current(cache: &TreeCache, env: &TestEnv) {
-    let view = cache.snapshot();
-    let shown: Vec<_> = view.iter().map(|(path, node)| (path.to_owned(), node.stat.mzxid)).collect();
+    let view = cache.snapshot().unwrap();
+    let shown: Vec<_> = view.iter().map(|(path, node)| (path.to_owned(), node.unwrap().stat.mzxid)).collect();
     let mut nodes: Vec<_> = env.server().dump("/app").into_iter().map(|node| (node.path, node.stat.mzxid)).collect();
     nodes.sort();
     assert_eq!(shown, nodes);
-    assert!(!view.is_stale() && view.errors().is_empty(), "{view:?}");
+    assert!(!view.is_stale(), "{view:?}");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn a_tree_cache_finds_nodes_that_were_deleted_created_and_changed_while_hidden()
             };
 
             env.change_without_events(change).await;
-            assert_eq!(cache.children("/app"), ["0", "1", "2"], "the events were withheld");
+            assert_eq!(cache.children("/app").unwrap(), ["0", "1", "2"], "the events were withheld");
             // The cache has only four nodes to check, `/app` and its three children, so it must
             // find all changes within `MAX_DETECTION_MS`.
             env.sleep_ms(MAX_DETECTION_MS).await;
@@ -99,7 +99,7 @@ fn a_tree_cache_reports_a_node_as_long_as_it_is_hidden() {
 
         env.other_client.create("/app/new", b"").acl(&Acl::creator_all()).await.unwrap();
         env.sleep_ms(MAX_DETECTION_MS).await;
-        assert_eq!(cache.snapshot().errors()["/app/new"].code(), Some(ErrorCode::NoAuth));
+        assert_eq!(cache.get("/app/new").unwrap_err().code(), Some(ErrorCode::NoAuth));
         env.unhide("/app/new").await;
         env.sleep_ms(MAX_DETECTION_MS).await;
 
@@ -119,7 +119,7 @@ fn a_large_cache_finds_a_change_of_its_last_node_within_its_bound() {
         // One interval for the pause before the first check, and one for each of the 200 nodes.
         env.sleep_ms(CHECK_INTERVAL_MS * (1 + 200)).await;
 
-        assert_eq!(cache.get("99").unwrap().data, "new");
+        assert_eq!(cache.get("99").unwrap().unwrap().data, "new");
     });
 }
 
@@ -139,7 +139,7 @@ fn a_tree_cache_is_stale_until_a_busy_server_has_set_its_watch_again() {
                 env.sleep_ms(DELIVERY_MS).await;
             }
             env.sleep_ms(DELIVERY_MS).await;
-            assert!(cache.snapshot().is_stale());
+            assert!(cache.snapshot().unwrap().is_stale());
         }
         env.other_client.set_data("/app", b"new").await.unwrap();
         env.timeout_ms(1_000, cache.synced()).await.unwrap().unwrap();
@@ -162,7 +162,7 @@ fn a_cache_repeats_throttled_reads_with_back_off_and_is_stale_meanwhile() {
             (0..7).for_each(|_| env.server().throttle_request(OpCode::GetData));
             env.other_client.set_data("/app", b"new").await.unwrap();
             env.sleep_ms(1_000).await;
-            assert!(cache.snapshot().is_stale());
+            assert!(cache.snapshot().unwrap().is_stale());
             env.sleep_ms(4_000).await;
 
             assert_current(&cache, &env);

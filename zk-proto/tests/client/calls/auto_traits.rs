@@ -7,7 +7,10 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use zk_proto::{
     Config, ConnectString, Server, Session, SessionTicket,
-    client::{Background, Builder, Client, Driver, Error, ResponseFuture, Sleep, States, Watcher},
+    client::{
+        Background, Builder, Client, ClockedDriver, Driver, Error, OneShotWatcher, ResponseFuture, Sleep, States,
+        Watcher,
+    },
     metrics::Metrics,
     recipes::{discovery::*, *},
     record::{Acl, Stat},
@@ -23,7 +26,7 @@ fn assert_send<T: Send>(_: T) {}
 fn handles_and_values_are_send_and_sync() {
     assert_send_sync::<Client>();
     assert_send_sync::<Background>();
-    assert_send_sync::<Watcher>();
+    assert_send_sync::<(Watcher, OneShotWatcher)>();
     assert_send_sync::<States>();
     assert_send_sync::<Sleep>();
     assert_send_sync::<ResponseFuture<Stat>>();
@@ -40,7 +43,7 @@ fn handles_and_values_are_send_and_sync() {
 fn driver_and_session_are_send() {
     // Not `Sync`, because a SASL mechanism need not be.
     // Only the types matter, and `None` saves constructing a value.
-    assert_send::<Option<Driver>>(None);
+    assert_send::<Option<(Driver, ClockedDriver)>>(None);
     assert_send::<Option<Session<u32>>>(None);
 }
 
@@ -51,7 +54,7 @@ fn recipes_and_guards_are_send_and_sync() {
     assert_send_sync::<(NodeCache, ChildrenCache, TreeCache, SharedCount, AtomicNumber, Update)>();
     assert_send_sync::<(Barrier, DoubleBarrier, DoubleBarrierGuard, Queue, IdQueue, Taken, WorkQueue, Delivery)>();
     assert_send_sync::<WriteBatcher>();
-    assert_send_sync::<(CacheEvents, GroupEvents, ServiceEvents, OutcomeError)>();
+    assert_send_sync::<(CacheEvents, GroupEvents, ServiceEvents, Leases, Gained<'static>)>();
 }
 
 /// Has the bounds of `tokio::spawn`.
@@ -91,13 +94,15 @@ macro_rules! methods {
 
 methods! { |text|
     Client: connected(), next_challenge(), follow_ensemble(), close(), sleep(any()), add_auth(any()),
-        timeout(any(), async { text.len() }), create(&text, &text), delete(&text), exists(&text), get_data(&text),
+        timeout(any(), async { Ok::<_, Error>(text.len()) }), create(&text, &text), delete(&text), exists(&text),
+        get_data(&text),
         set_data(&text, &text), get_children(&text), get_acl(&text), set_acl(&text, &any::<Vec<_>>()), sync(&text),
         add_watch(&text, any()), get_ephemerals(&text), get_all_children_number(&text), who_am_i(), get_config(),
         quorum_sync(),
         reconfig(), multi(), multi_read();
     States: next();
-    Watcher: changed(), next();
+    Watcher: changed(), recv();
+    OneShotWatcher: changed();
 
     Lock: acquire(), acquire_now(), acquire_within(any()), contenders(), participants();
     LockGuard: changed(any()), lost(), run(async { text.len() }), revoked(), release(), transaction();
@@ -108,7 +113,7 @@ methods! { |text|
     Semaphore: acquire(), acquire_many(2), acquire_now(), acquire_many_now(2), acquire_within(any()),
         acquire_many_within(2, any()), leases();
     Lease: changed(any()), lost(), run(async { text.len() }), release();
-    TimeLease: try_obtain(any()), obtain_now(any()), give_up();
+    TimeLease: obtain_now(any()), give_up();
     MultiTimeLease: obtain_now(any());
     Barrier: set(), remove(), is_set(), wait();
     DoubleBarrier: enter(), enter_within(any());
@@ -120,8 +125,8 @@ methods! { |text|
     LeaderObserver: participants();
     Observation: changed(&any());
 
-    Kept: changed(&any()), established(), remove(), withdraw();
-    Membership: changed(&any()), joined(), leave(), withdraw();
+    Kept: changed(&any()), into_future(), established(), detach(), remove(), withdraw();
+    Membership: changed(&any()), into_future(), joined(), leave(), withdraw();
     Members: synced(), caught_up(), changed(&any());
     GroupEvents: next();
     Share: next(), changed(&any()), leave();
@@ -130,7 +135,7 @@ methods! { |text|
     ServiceDirectory: synced(), caught_up(), changed(&any());
     ServiceEvents: next();
     ServiceProvider: synced(), caught_up();
-    ServiceRegistration: changed(&any()), registered(), unregister(), withdraw();
+    ServiceRegistration: changed(&any()), into_future(), registered(), unregister(), withdraw();
 
     Queue: put(text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
     PriorityQueue: put(1, text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
@@ -165,7 +170,8 @@ methods! { |text|
 /// The `(type, function)` pairs that `methods!` does not list. A free function has an empty type.
 ///
 /// [`other_tasks`] covers those that are not marked as exempt.
-const OUTSIDE_METHODS_MACRO: [(&str, &str); 12] = [
+const OUTSIDE_METHODS_MACRO: [(&str, &str); 13] = [
+    ("AcquireCall", "or_none"),
     ("ConfigReleases", "prune"),
     ("TreeWalk", "next"),
     ("BulkWrites", "next"),
@@ -187,9 +193,8 @@ fn other_tasks() {
     spawn(async {
         let (client, path, paths) = any::<(Client, String, Vec<String>)>();
         client.create(&path, &path).parents().await;
-        client.create(&path, &path).parents().detailed().await;
         client.create(&path, &path).protected().await;
-        client.create(&path, &path).parents().protected().detailed().await;
+        client.create(&path, &path).parents().protected().await;
         let ops: Vec<_> = paths.iter().map(|path| Op::Check { path, version: any() }).collect();
         BulkWrites::new(&client, ops).next().await;
         delete_recursive(&client, &path).await;
@@ -201,7 +206,7 @@ fn other_tasks() {
         client.get_data(&path).watch().await;
         client.get_data(&path).send().await;
         any::<Lock>().acquire_now().or_none().await;
-        client.multi().create(&path, &path).detailed().await;
+        client.multi().create(&path, &path).await;
         ensure_path(&client, &path, Some(&any::<Vec<_>>())).await;
         revoke(&client, &path).await;
         update(&client, &path, |_| Change::set(path.clone())).await;

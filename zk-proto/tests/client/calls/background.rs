@@ -70,8 +70,8 @@ fn a_disconnect_ends_the_grace_period() {
     server.disconnect();
 
     // The driver has not run between the read and the disconnect, so the read was never sent.
-    assert_eq!(read.result(), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
-    closed.result();
+    assert_eq!(read.result(), Err(ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into()));
+    assert_eq!(closed.result(), Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
     assert_eq!(server.driver.wants(), Wants::Nothing(End::Closed));
 }
 
@@ -81,13 +81,13 @@ fn the_session_closes_as_soon_as_the_background_tasks_are_done() {
     client.spawn(|background| async move { _ = background.delete("/mine").await });
     server.run_until_idle();
     let mut closed = ManualTask::pending(client.close());
-    assert_eq!(expect_ready(client.get_data("/a")), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
+    assert_eq!(expect_ready(client.get_data("/a")), Err(ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into()));
 
     server.answer(&EmptyRecord);
 
     assert_eq!(server.pending_ops(), [OpCode::CloseSession]);
     server.answer(&EmptyRecord);
-    closed.result();
+    assert_eq!(closed.result(), Ok(()));
 }
 
 #[test]
@@ -243,9 +243,9 @@ fn a_timeout_returns_the_output_of_a_future_that_finishes_in_time() {
 
     server.advance(SECOND / 2);
 
-    assert_eq!(in_time.result(), Ok(Ok(())));
+    assert_eq!(in_time.result(), Ok(()));
     // `Perhaps`, because `timeout` cannot know whether an arbitrary future has sent a request.
-    assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
+    assert_eq!(late.result(), Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into()));
 }
 
 #[test]
@@ -256,7 +256,7 @@ fn a_timeout_returns_the_output_of_a_future_that_finishes_with_the_session() {
     // session right after that poll. The second poll is ready.
     let future = poll_fn(|_| {
         if has_ended_session {
-            return Poll::Ready("output");
+            return Poll::Ready(Ok::<_, Error>("output"));
         }
         has_ended_session = true;
         server.expire();

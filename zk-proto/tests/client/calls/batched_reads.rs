@@ -8,7 +8,7 @@
 
 use bytes::Bytes;
 use zk_proto::{
-    Client, Error, Limits, Stat,
+    Client, Error, ErrorKind, Limits, Stat,
     client::Builder,
     code::OpCode,
     recipes::{TreeCache, TreeWalk},
@@ -197,7 +197,7 @@ async fn long_child_names_do_not_count_as_oversized_data() {
 #[tokio::test(start_paused = true)]
 async fn reads_come_before_later_deletes_whatever_the_size_of_their_replies() {
     const LIMIT: usize = 4 << 20;
-    let too_large = Err(Error::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT });
+    let too_large = Err(ErrorKind::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT }.into());
     // Node sizes, and the expected results of reading them. The last two rows need a server whose
     // `jute.maxbuffer` is raised above the default of 1 MB.
     let table = [
@@ -234,5 +234,8 @@ async fn a_node_above_the_batch_reply_limit_fails_alone_if_nothing_follows() {
 
     let results = read_concurrently(&client, &paths).await;
 
-    assert_eq!(sizes(&results), [Ok(1), Err(Error::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT })]);
+    assert_eq!(
+        sizes(&results),
+        [Ok(1), Err(ErrorKind::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT }.into())]
+    );
 }

@@ -117,7 +117,7 @@ impl Request for PanickingRequest {
 
 impl Watched for PanickingRequest {
     fn kind(&self) -> WatchKind {
-        WatchKind::Persistent
+        WatchKind::Data
     }
 
     fn path(&self) -> &str {
@@ -209,7 +209,7 @@ fn make_mixed_calls(client: &Client) {
         let many: Vec<_> = (0..round % 5).map(|_| client.get_data("/many").send()).collect();
         drop(client.get_data("/dropped").watch().send());
         assert_eq!(block_on(client.get_data("/a")).unwrap().0, "x");
-        let (_, _, mut watcher) = block_on(client.get_data("/watched").watch()).unwrap();
+        let (_, _, watcher) = block_on(client.get_data("/watched").watch()).unwrap();
         if round % 2 == 0 {
             assert_eq!(block_on(watcher.changed()).unwrap().kind, WatchedEventKind::NodeDataChanged);
         }

@@ -8,7 +8,7 @@ fn close_sends_a_write_whose_future_was_dropped() {
         drop(env.client.create("/a", b"").send());
         drop(env.client.multi().set_data("/a", b"new", None).send());
 
-        env.client.close().await;
+        env.client.close().await.unwrap();
 
         assert_eq!(env.data("/a").unwrap(), "new");
     });

@@ -8,7 +8,7 @@ const LIMIT: usize = 2 * 10_000 - 48;
 /// Each path counts with 1,000 bytes, including its length.
 const FITTING_NODES: usize = LIMIT / 1_000;
 
-const FULL: Error = Error::TooManyEphemerals { limit: LIMIT };
+const FULL: ErrorKind = ErrorKind::TooManyEphemerals { limit: LIMIT };
 
 fn path(number: usize) -> String {
     format!("/{number:0995}")
@@ -31,7 +31,7 @@ fn a_burst_stops_at_the_limit_even_if_its_futures_are_dropped() {
     run_with(with_small_frames, async |env| {
         (0..100).for_each(|number| drop(env.client.create(&path(number), b"").ephemeral().send()));
 
-        assert_eq!(env.client.create(&path(100), b"").ephemeral().await, Err(FULL));
+        assert_eq!(env.client.create(&path(100), b"").ephemeral().await, Err(FULL.into()));
 
         assert_eq!(env.ephemerals().len(), FITTING_NODES);
     });
@@ -42,7 +42,7 @@ fn a_full_session_refuses_locks_but_not_persistent_nodes() {
     run_with(with_small_frames, async |env| {
         fill(&env).await;
 
-        assert_eq!(Lock::new(&env.client, &path(100)).unwrap().acquire().await.unwrap_err(), FULL);
+        assert_eq!(Lock::new(&env.client, &path(100)).unwrap().acquire().await.unwrap_err(), FULL.into());
         env.client.create(&path(101), b"").await.unwrap();
     });
 }
@@ -51,7 +51,7 @@ fn a_full_session_refuses_locks_but_not_persistent_nodes() {
 fn nodes_that_another_client_has_deleted_make_room() {
     run_with(with_small_frames, async |env| {
         fill(&env).await;
-        assert_eq!(env.client.create(&path(100), b"").ephemeral().await, Err(FULL));
+        assert_eq!(env.client.create(&path(100), b"").ephemeral().await, Err(FULL.into()));
 
         env.other_client.delete(&path(0)).await.unwrap();
 
@@ -65,9 +65,9 @@ fn the_node_of_a_lost_create_counts() {
         fill(&env).await;
         env.client.delete(&path(0)).await.unwrap();
         env.disconnect_at_next(OpCode::Create2, Lost::Reply);
-        assert_eq!(env.client.create(&path(0), b"").ephemeral().await, Err(Error::Lost));
+        assert_eq!(env.client.create(&path(0), b"").ephemeral().await, Err(ErrorKind::Lost.into()));
 
-        assert_eq!(env.client.create(&path(100), b"").ephemeral().await, Err(FULL));
+        assert_eq!(env.client.create(&path(100), b"").ephemeral().await, Err(FULL.into()));
     });
 }
 

@@ -41,10 +41,10 @@ fn reads_that_share_a_request_do_not_share_memory() {
 #[test]
 fn an_event_keeps_no_read_buffer_alive() {
     assert_pins_little(async |client| {
-        let (_, _, mut watcher) = client.get_data("/a").watch().await.unwrap();
+        let (_, _, watcher) = client.get_data("/a").watch().await.unwrap();
         client.delete("/a/child").await.unwrap();
         client.delete("/a").await.unwrap();
-        watcher.next().await.unwrap()
+        watcher.changed().await.unwrap()
     });
 }
 

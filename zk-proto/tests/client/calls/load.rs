@@ -76,8 +76,8 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_dropped() {
         lose_next_reads(5);
         assert_eq!(read("/").await.unwrap().len(), 80);
         lose_next_reads(100);
-        assert_eq!(read("/").await.unwrap_err(), Error::LostRepeatedly { connections: 6 });
-        assert_eq!(read("/huge").await.unwrap_err(), Error::LostRepeatedly { connections: 1 });
+        assert_eq!(read("/").await.unwrap_err(), ErrorKind::LostRepeatedly { connections: 6 }.into());
+        assert_eq!(read("/huge").await.unwrap_err(), ErrorKind::LostRepeatedly { connections: 1 }.into());
         // No caller waits for a dropped read, so it is not worth resending.
         let mut dropped = read("/").send();
         let sent_before = env.requests().len();
@@ -97,7 +97,7 @@ fn a_lost_multi_read_is_resent_unless_it_is_huge_or_dropped() {
 #[test]
 fn a_lost_multi_read_is_judged_by_the_sizes_of_all_its_nodes() {
     // The client does not resend a read whose reply would exceed 32 MiB, as 34 nodes of 1 MB do.
-    for (large_nodes, expected) in [(30, Ok(500)), (34, Err(Error::LostRepeatedly { connections: 1 }))] {
+    for (large_nodes, expected) in [(30, Ok(500)), (34, Err(ErrorKind::LostRepeatedly { connections: 1 }.into()))] {
         run(async |env| {
             env.other_client.create("/huge", vec![0; 1_000_000]).await.unwrap();
             // Spread the up to 34 large nodes evenly over the 500 reads of the request.
@@ -129,7 +129,7 @@ fn a_lost_write_fails_later_writes_but_not_reads() {
         assert_eq!(children.len(), 50);
         // Even unsent writes fail with `Lost`, so that none is applied without the one before it.
         for (number, write) in writes.into_iter().enumerate() {
-            assert_eq!(write.await.err(), (number >= 50).then_some(Error::Lost));
+            assert_eq!(write.await.err(), (number >= 50).then_some(ErrorKind::Lost.into()));
         }
     });
 }
@@ -168,14 +168,18 @@ fn close_flushes_writes_until_its_timeout_and_counts_the_rest() {
             env.limit_replies_per_second(100);
             let writes = Vec::from_iter((0..writes).map(|_| env.client.set_data("/", b"").send()));
 
-            assert_eq!(timed(&env, env.client.close()).await.as_secs(), close_secs);
+            let began = env.now();
+            let closed = env.client.close().await;
 
+            assert_eq!(env.now().saturating_since(began).as_secs(), close_secs);
             let mut failed = 0;
             for write in writes {
                 failed += u64::from(write.await.is_err());
             }
             assert_eq!(env.client.metrics().abandoned_writes, failed);
             assert_eq!(failed == 0, is_complete);
+            let incomplete = ErrorKind::CloseIncomplete { abandoned_writes: failed, is_confirmed: false };
+            assert_eq!(closed.err(), (!is_complete).then(|| incomplete.into()));
         });
     }
 }
@@ -192,7 +196,7 @@ fn close_ends_the_session_despite_a_read_backlog_and_removes_no_watches() {
 
         // The reads would take 50 s. After the close timeout of 2 s, the client fails the queued
         // ones, and waits only for those in flight.
-        assert!(timed(&env, env.client.close()).await < 4 * SECOND);
+        assert!(timed(&env, async { env.client.close().await.unwrap() }).await < 4 * SECOND);
 
         assert_eq!(env.ephemerals().len(), 0);
         // The server drops watches with the session, so `close` cancels the queued removal.
@@ -228,7 +232,7 @@ fn close_fails_queued_reads_early_only_if_they_delay_a_write() {
                 let write = env.client.create("/alive", b"").ephemeral().send();
                 reads.extend((0..reads_after_write).map(read));
 
-                assert!(timed(&env, env.client.close()).await < 2 * SECOND);
+                assert!(timed(&env, async { env.client.close().await.unwrap() }).await < 2 * SECOND);
 
                 write.await.unwrap();
                 assert!(env.ephemerals().is_empty());

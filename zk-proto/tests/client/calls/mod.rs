@@ -5,6 +5,7 @@ mod background;
 #[cfg(feature = "test-hooks")]
 mod batched_reads;
 mod callers_code;
+mod closing;
 mod conversions;
 mod created_nodes;
 mod dropped_writes;

@@ -5,7 +5,7 @@ use std::{fmt::Debug, time::Duration};
 
 use tokio::time::sleep;
 use zk_proto::{
-    Client, Error,
+    Client, Error, ErrorKind,
     code::OpCode,
     recipes::{AtomicNumber, Barrier, Change, NodeCache, SharedMap, Utf8, delete_recursive, update},
     record::Acl,
@@ -22,6 +22,12 @@ async fn transactions_of<T, E: Debug>(server: &Cluster, call: impl IntoFuture<Ou
     let before = server.zxid();
     call.await.unwrap();
     server.zxid().0 - before.0
+}
+
+/// Expects `write` to be declined, and returns any other error.
+async fn declined<T: Debug>(write: impl Future<Output = Result<T, Error>>) -> Result<(), Error> {
+    let error = write.await.unwrap_err();
+    if *error.kind() == ErrorKind::Declined { Ok(()) } else { Err(error) }
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,7 +85,7 @@ async fn it_leaves_a_fault_for_multi_to_the_transaction_of_the_test() {
 
     client.quorum_sync().await.unwrap();
 
-    assert_eq!(client.multi().create("/a", b"").await.map(drop), Err(Error::Lost));
+    assert_eq!(client.multi().create("/a", b"").await.map(drop), Err(ErrorKind::Lost.into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -93,7 +99,7 @@ async fn calls_that_promise_the_writes_of_other_clients_cost_one_transaction() {
     assert_eq!(transactions_of(&server, barrier.wait()).await, 1);
     assert_eq!(transactions_of(&server, barrier.remove()).await, 1);
     assert_eq!(transactions_of(&server, map.remove("key")).await, 1);
-    assert_eq!(transactions_of(&server, update(&client, "/a", |_| Change::Delete)).await, 1);
+    assert_eq!(transactions_of(&server, declined(update(&client, "/a", |_| Change::Delete))).await, 1);
     assert_eq!(transactions_of(&server, delete_recursive(&client, "/a")).await, 1);
 }
 
@@ -103,9 +109,9 @@ async fn other_reads_and_declined_updates_cost_none() {
     let number = AtomicNumber::new(&client, "/a").unwrap();
 
     assert_eq!(transactions_of(&server, number.get()).await, 0);
-    assert_eq!(transactions_of(&server, number.compare_and_set(7, 8)).await, 0);
+    assert_eq!(transactions_of(&server, declined(number.compare_and_set(7, 8))).await, 0);
     assert_eq!(transactions_of(&server, Barrier::new(&client, "/a").unwrap().is_set()).await, 0);
-    assert_eq!(transactions_of(&server, update(&client, "/a", |_| Change::None)).await, 0);
+    assert_eq!(transactions_of(&server, declined(update(&client, "/a", |_| Change::None))).await, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,7 @@
 //! Dropping a future withdraws its request, unless that is already in flight. So the tests keep
 //! even unused futures until they end.
 
-use zk_proto::{client::CallError, record::SetDataResponse, request::GetChildren2};
+use zk_proto::{record::SetDataResponse, request::GetChildren2};
 
 use crate::prelude::*;
 
@@ -41,11 +41,11 @@ fn a_malformed_reply_fails_only_its_own_request() {
     server.answer(&SetDataResponse { stat: Stat::default() });
 
     let error = bad.result().unwrap_err();
-    assert!(matches!(error, Error::Malformed(_)) && !error.is_certainly_not_applied());
+    assert!(matches!(error.kind(), ErrorKind::Malformed(_)) && !error.is_certainly_not_applied());
     assert!(good.result().is_ok());
 }
 
-fn message<T>(result: Result<T, CallError>) -> String {
+fn message<T>(result: Result<T, Error>) -> String {
     format!("{:?}", result.err().expect("the call fails"))
 }
 
@@ -54,23 +54,22 @@ fn an_error_names_the_operation_the_path_and_the_chroot() {
     run(async |env| {
         let client = &env.client;
         let chrooted = env.client.chroot("/app").unwrap();
-        assert_eq!(client.create("/app", b"").acl(&Acl::read_only()).detailed().await.unwrap().0, "/app");
+        assert_eq!(client.create("/app", b"").acl(&Acl::read_only()).await.unwrap().0, "/app");
 
-        let CallError { operation, path, error, .. } = client.get_data("/a").watch().detailed().await.unwrap_err();
-        assert_eq!(operation, OpCode::GetData);
-        assert_eq!(path.as_deref(), Some("/a"));
-        assert_eq!(error, Error::Server(ErrorCode::NoNode));
-        assert_eq!(message(client.delete("/a").detailed().await), r#"delete "/a": no such node"#);
+        let error = client.get_data("/a").watch().await.unwrap_err();
+        assert_eq!((error.operation(), error.path()), (Some("getData"), Some("/a")));
+        assert_eq!(*error.kind(), ErrorKind::Server(ErrorCode::NoNode));
+        assert_eq!(message(client.delete("/a").await), r#"delete "/a": no such node"#);
         assert_eq!(
-            message(client.create("/a/b", b"").detailed().await),
-            r#"create2 "/a/b": no such node; its parent is missing, which a create with `.parents()` adds"#
+            message(client.create("/a/b", b"").await),
+            r#"create "/a/b": no such node; its parent is missing, which a create with `.parents()` adds"#
         );
-        assert_eq!(message(client.set_data("/app", b"").detailed().await), r#"setData "/app": permission missing"#);
+        assert_eq!(message(client.set_data("/app", b"").await), r#"setData "/app": permission missing"#);
         assert_eq!(
-            message(chrooted.create("/a/b", b"").parents().detailed().await),
-            r#"create2 "/a/b" below the chroot "/app": permission missing"#
+            message(chrooted.create("/a/b", b"").parents().await),
+            r#"create "/a/b" below the chroot "/app": create "/app/a": permission missing"#
         );
-        assert!(message(client.exists("/a\n").detailed().await).starts_with(r#"exists "/a\n": "#));
+        assert!(message(client.exists("/a\n").await).starts_with(r#"exists "/a\n": "#));
     });
 }
 
@@ -79,13 +78,62 @@ fn the_error_of_a_multi_names_the_operation_that_failed() {
     run(async |env| {
         let multi = || env.client.multi().create("/a", b"").op(Op::delete("/b", None));
         assert_eq!(
-            message(multi().detailed().await),
+            message(multi().await),
             r#"delete "/b": operation 1 of the multi failed: no such node; none was applied"#
         );
 
-        env.client.close().await;
-        assert_eq!(message(multi().detailed().await), "multi: session closed; the request was not sent");
+        env.client.close().await.unwrap();
+        assert_eq!(message(multi().await), "multi: session closed; the request was not sent");
     });
+}
+
+#[test]
+fn each_pipelined_request_names_its_own_path() {
+    run(async |env| {
+        let chrooted = env.client.chroot("/app").unwrap();
+        // The paths are temporaries, and fill several of the buffers that hold their copies.
+        let path = |number: usize| format!("/{}{number}", "x".repeat(number * 7));
+        let reads = Vec::from_iter((0..300).map(|number| chrooted.get_data(&path(number)).send()));
+
+        for (number, read) in reads.into_iter().enumerate().rev() {
+            let expected = format!(r#"getData {:?} below the chroot "/app": no such node"#, path(number));
+            assert_eq!(message(read.await), expected);
+        }
+    });
+}
+
+#[test]
+fn a_sent_multi_names_the_operation_that_failed() {
+    run(async |env| {
+        let multi = env.client.multi().create("/a", b"").set_data("/missing", b"", None).delete("/a", None);
+
+        let error = multi.send().await.unwrap_err();
+
+        assert_eq!((error.operation(), error.path()), (Some("setData"), Some("/missing")));
+        assert_eq!(error.code(), Some(ErrorCode::NoNode));
+    });
+}
+
+#[test]
+fn a_sent_write_that_is_lost_names_its_operation() {
+    let (mut server, client) = ScriptedServer::connected();
+    let mut single = ManualTask::pending(client.set_data("/a", b"").send());
+    let mut multi = server.start(client.multi().delete("/b", None).send());
+
+    server.reconnect();
+
+    let lost = ErrorKind::Lost;
+    assert_eq!(message(single.result()), format!(r#"setData "/a": {lost}"#));
+    assert_eq!(message(multi.result()), format!("multi: {lost}"));
+}
+
+#[test]
+fn a_request_that_send_refuses_names_its_operation_and_path() {
+    let (_server, client, _blocking_reads) = with_full_send_queue();
+
+    let refused = expect_ready(client.delete("/a").send());
+
+    assert_eq!(message(refused), r#"delete "/a": the send queue is full; the request was not sent"#);
 }
 
 #[test]
@@ -102,20 +150,20 @@ fn dropping_a_request_in_flight_does_not_affect_the_others() {
 }
 
 #[test]
-fn reads_are_resent_by_default_unless_they_set_a_watch() {
+fn reads_are_resent_with_or_without_a_watch() {
     let (mut server, client) = ScriptedServer::connected();
     let mut read = ManualTask::pending(client.get_data("/read"));
-    let _raw = ManualTask::pending(client.request(GetChildren2::new("/raw")));
-    let _synced = ManualTask::pending(client.sync("/sync"));
     let mut watched = ManualTask::pending(client.get_data("/watched").watch());
-    let _opted_in = server.start(client.get_data("/kept").watch().resend());
+    let _raw = ManualTask::pending(client.request(GetChildren2::new("/raw")));
+    let _synced = server.start(client.sync("/sync"));
 
     server.reconnect();
 
-    assert_eq!(watched.result().map(|_| ()), Err(Error::Lost));
-    assert_eq!(server.pending_paths(), ["/read", "/raw", "/sync", "/kept"]);
+    assert_eq!(server.pending_paths(), ["/read", "/watched", "/raw", "/sync"]);
     server.answer(&data_reply("x"));
+    server.answer(&data_reply("y"));
     assert_eq!(read.result().unwrap().0, "x");
+    assert_eq!(watched.result().unwrap().0, "y");
 }
 
 #[test]
@@ -128,7 +176,7 @@ fn a_read_that_is_sent_again_keeps_its_time_limit() {
     assert!(read.is_pending());
     server.advance(Duration::from_secs(1));
 
-    assert_eq!(read.result(), Err(Error::TimedOut { sent: Sent::Perhaps }));
+    assert_eq!(read.result(), Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into()));
 }
 
 #[test]
@@ -140,7 +188,7 @@ fn a_pinned_request_fails_under_another_session() {
     server.run_until_idle();
 
     assert_eq!(server.pending_paths(), ["/right"]);
-    assert_eq!(wrong, Err(Error::SessionChanged));
+    assert_eq!(wrong, Err(ErrorKind::SessionChanged.into()));
     drop(right);
 }
 
@@ -171,7 +219,7 @@ fn calls_beyond_the_limit_are_sent_in_order_without_another_poll() {
         // Each reply brings one more call within the limit.
         let places_freed = order.len();
         if places_freed < waiting.len() {
-            assert_eq!(expect_ready(client.get_data("/newcomer").send()), Err(Error::Full));
+            assert_eq!(expect_ready(client.get_data("/newcomer").send()), Err(ErrorKind::Full.into()));
         }
         server.run_until_idle();
     }
@@ -201,7 +249,7 @@ fn closing_fails_the_calls_beyond_the_limit() {
 
     drop(client.close());
 
-    assert_eq!(waiting.result(), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
+    assert_eq!(waiting.result(), Err(ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into()));
     server.answer(&data_reply("0"));
     assert_eq!(server.pending_paths(), ["/x"]);
     drop(blocking_reads);
@@ -214,7 +262,7 @@ fn the_time_limit_counts_the_time_beyond_the_queues_limit() {
     let mut late = server.start(client.get_data("/late").timeout(Duration::from_secs(2)));
 
     server.advance(Duration::from_secs(1));
-    assert_eq!(early.result(), Err(Error::TimedOut { sent: Sent::No }));
+    assert_eq!(early.result(), Err(ErrorKind::TimedOut { sent: Sent::No }.into()));
     drop(early);
 
     server.answer(&data_reply("0"));
@@ -224,7 +272,7 @@ fn the_time_limit_counts_the_time_beyond_the_queues_limit() {
     assert!(late.is_pending());
     server.advance(Duration::from_millis(1));
     // `/x` is still in flight, so `late` has never left the send queue.
-    assert_eq!(late.result(), Err(Error::TimedOut { sent: Sent::No }));
+    assert_eq!(late.result(), Err(ErrorKind::TimedOut { sent: Sent::No }.into()));
     drop(blocking_reads);
 }
 
@@ -237,7 +285,7 @@ fn a_call_beyond_the_limit_fails_when_the_session_ends() {
 
     // `waiting` has not been polled since the expiry, but must not block a new request.
     let next = client.get_data("/next").send();
-    assert_eq!(waiting.result(), Err(Error::Ended { end: End::Expired, sent: Sent::No }));
+    assert_eq!(waiting.result(), Err(ErrorKind::Ended { end: End::Expired, sent: Sent::No }.into()));
     drop(blocking_reads);
     // The client replaces the expired session. Any new id would do.
     server.connect(SessionId(0x99));
@@ -258,7 +306,7 @@ fn a_lost_write_fails_the_writes_beyond_the_limit() {
     server.reconnect();
 
     for mut write in writes {
-        assert_eq!(write.result(), Err(Error::Lost));
+        assert_eq!(write.result(), Err(ErrorKind::Lost.into()));
     }
     assert_eq!(server.pending_paths(), [""; 0]);
 }
@@ -285,7 +333,7 @@ fn closing_fails_the_calls_beyond_the_limit_on_bytes() {
     drop(client.close());
     server.run_until_idle();
 
-    assert_eq!(third.result(), Err(Error::Ended { end: End::Closed, sent: Sent::No }));
+    assert_eq!(third.result(), Err(ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into()));
     assert_eq!(server.pending_ops(), [OpCode::SetData, OpCode::SetData, OpCode::CloseSession]);
 }
 
@@ -305,7 +353,7 @@ fn closing_sends_the_accepted_writes_that_a_resent_read_has_pushed_beyond_the_li
 }
 
 #[test]
-fn a_detailed_error_names_what_an_unsupported_operation_needs() {
+fn an_error_names_what_an_unsupported_operation_needs() {
     for version in [Version::V3_4, Version::Keeper] {
         run_unconnected(version, std::convert::identity, async |env| {
             env.connect().await;
@@ -313,16 +361,16 @@ fn a_detailed_error_names_what_an_unsupported_operation_needs() {
             let watch = client.add_watch("/", AddWatchMode::PersistentRecursive);
 
             for (error, remedy) in [
-                (client.who_am_i().detailed().await.unwrap_err(), "ZooKeeper 3.7"),
-                (client.get_ephemerals("/").detailed().await.unwrap_err(), "ZooKeeper 3.6"),
-                (watch.detailed().await.unwrap_err(), "the wrong path"),
-                (client.create("/a", b"").container().detailed().await.unwrap_err(), "containers need"),
-                (client.create("/a", b"").ttl(SECOND).detailed().await.unwrap_err(), "TTL nodes need"),
+                (client.who_am_i().await.unwrap_err(), "ZooKeeper 3.7"),
+                (client.get_ephemerals("/").await.unwrap_err(), "ZooKeeper 3.6"),
+                (watch.await.unwrap_err(), "the wrong path"),
+                (client.create("/a", b"").container().await.unwrap_err(), "containers need"),
+                (client.create("/a", b"").ttl(SECOND).await.unwrap_err(), "TTL nodes need"),
             ] {
                 let message = error.to_string();
-                assert_eq!(error.error, Error::Server(ErrorCode::Unimplemented));
+                assert_eq!(*error.kind(), ErrorKind::Server(ErrorCode::Unimplemented));
                 assert!(message.contains(remedy), "{message}");
-                assert_eq!(message.contains("extendedTypes"), error.operation == OpCode::CreateTtl, "{message}");
+                assert_eq!(message.contains("extendedTypes"), remedy.starts_with("TTL"), "{message}");
             }
         });
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use zk_proto::{
     acl::Perms,
-    client::Error,
+    client::{Error, ErrorKind},
     code::{CreateMode, ErrorCode, OpCode},
     recipes::BulkWrites,
     record::Acl,
@@ -59,7 +59,7 @@ async fn a_throttled_sequential_create_is_not_resent_after_a_later_sibling() {
         let sequential = create_with_first_throttled(paths, CreateMode::PersistentSequential).await;
         let plain = create_with_first_throttled(paths, CreateMode::Persistent).await;
 
-        assert_eq!(sequential, [Some(Error::Server(ErrorCode::ThrottledOp)), None], "{paths:?}");
+        assert_eq!(sequential, [Some(ErrorKind::Server(ErrorCode::ThrottledOp).into()), None], "{paths:?}");
         assert_eq!(plain, [None, None], "{paths:?}");
     }
 }

@@ -24,9 +24,9 @@ async fn write_everything(client: &Client) -> Vec<Error> {
     multi.set_data("/c", b"", None).check("/c", None).delete("/c", None).await.unwrap();
 
     Lock::new(client, "/locks/a").unwrap().acquire().await.unwrap().release().await.unwrap();
-    assert_eq!(Queue::new(client, "/queue").unwrap().exact().put(b"item").await, Ok(Put::Done));
+    assert_eq!(Queue::new(client, "/queue").unwrap().exact().put(b"item").await, Ok(()));
     let exact = Update::new(client, "/updated").unwrap().effect(Effect::ExactlyOnce);
-    exact.run(|_| Change::set("new")).await.unwrap().applied().unwrap();
+    exact.run(|_| Change::set("new")).await.unwrap();
 
     let container = |path| Create2::new(path, b"").mode(CreateMode::Container);
     let with_ttl = |path| Create2::new(path, b"").mode(CreateMode::PersistentWithTtl).ttl(SECOND);
@@ -61,7 +61,7 @@ fn a_client_that_is_compatible_with_3_4_sends_newer_servers_only_the_writes_of_3
             let errors = write_everything(&env.client).await;
 
             assert_eq!(sent(&env), listed(|oldest| oldest == "3.4.0"), "{version:?}");
-            assert_eq!(errors, vec![Error::Server(ErrorCode::Unimplemented); 5], "{version:?}");
+            assert_eq!(errors, vec![ErrorKind::Server(ErrorCode::Unimplemented).into(); 5], "{version:?}");
             assert!(errors[0].to_string().contains("`compatible_with_3_4`"), "{}", errors[0]);
         });
     }
@@ -74,7 +74,7 @@ fn a_client_that_is_compatible_with_3_4_still_uses_newer_reads_and_watches() {
 
         env.client.create("/a", b"").ephemeral().await.unwrap();
 
-        assert_eq!(watcher.changed().await.unwrap().path, "/a");
+        assert_eq!(watcher.recv().await.unwrap().path, "/a");
         assert_eq!(env.client.get_ephemerals("/").await.unwrap().len(), 1);
     });
 }
@@ -87,7 +87,7 @@ fn a_server_that_has_refused_a_container_gets_none_in_a_multi() {
         async |env| {
             env.connect().await;
             let container = || Create2::new("/a", b"").mode(CreateMode::Container);
-            let unimplemented = Some(Error::Server(ErrorCode::Unimplemented));
+            let unimplemented = Some(ErrorKind::Server(ErrorCode::Unimplemented).into());
             assert_eq!(env.client.request(container()).await.err(), unimplemented);
 
             assert_eq!(env.client.multi().create_with(container()).await.err(), unimplemented);

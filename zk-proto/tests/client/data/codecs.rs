@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use zk_proto::recipes::{CodecError, FromJson, Gzip, Json, Raw, SharedValue, Utf8, ValueCodec};
 
-use crate::prelude::{Error, run};
+use crate::prelude::{ErrorKind, run};
 
 type Sizes = BTreeMap<String, u32>;
 
@@ -101,8 +101,8 @@ fn from_json_reads_a_type_without_serialize_and_refuses_to_write_it() {
         let value = SharedValue::new(&env.client, "/a", FromJson::<Broker>::new()).unwrap();
 
         assert_eq!(value.ready().await.unwrap().value(), Some(&Broker { port: 9092 }));
-        assert!(matches!(value.set(&Broker { port: 1 }).await, Err(Error::NotAValue(_))));
-        assert!(matches!(value.update(|broker| broker).await, Err(Error::NotAValue(_))));
+        assert!(matches!(value.set(&Broker { port: 1 }).await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+        assert!(matches!(value.update(|broker| broker).await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
         assert_eq!(env.data("/a").unwrap(), stored);
     });
 }

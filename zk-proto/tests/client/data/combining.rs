@@ -14,9 +14,9 @@ use std::{
 
 use tokio::time::{Instant, sleep, timeout};
 use zk_proto::{
-    Client, CreateMode,
+    Client, CreateMode, Error, ErrorKind,
     client::Builder,
-    recipes::{AtomicNumber, NumberError, NumberLayout, Outcome, WriteBatcher},
+    recipes::{AtomicNumber, NumberLayout, WriteBatcher},
     request::{Create2, Op, OpResult},
 };
 use zk_testing::{sim::Rng, size::sized, tokio::Cluster};
@@ -69,9 +69,10 @@ struct Call {
 #[derive(Debug)]
 enum Success {
     /// `position` grows with the order in which writes took effect.
-    Written { position: i64 },
-    /// A read, or an addition that is not known to be applied.
-    NoKnownWrite,
+    Written {
+        position: i64,
+    },
+    Read,
 }
 
 type CallResult = Result<Success, String>;
@@ -89,9 +90,14 @@ fn boxed_caller<S: Clone + Send + Sync + 'static, F: Future<Output = CallResult>
     Arc::new(move |call_spec| Box::pin(call(state.clone(), call_spec)))
 }
 
+/// Leaves out the operation, in which plain and combined calls differ.
+fn cause(error: Error) -> String {
+    error.kind().to_string()
+}
+
 async fn read(client: &Client, call: Call) -> CallResult {
     let path = if call.fails { "/missing" } else { "/number" };
-    client.get_data(path).await.map(|_| Success::NoKnownWrite).map_err(|error| error.to_string())
+    client.get_data(path).await.map(|_| Success::Read).map_err(cause)
 }
 
 /// Tests `WriteBatcher`. Each write creates a sequential node, whose number is the write's
@@ -112,7 +118,7 @@ fn write_batcher_caller(client: Client, mode: Mode) -> Caller {
                 })
             }
         };
-        let created = created.map_err(|error| error.to_string())?;
+        let created = created.map_err(cause)?;
         Ok(Success::Written { position: created[path.len()..].parse().unwrap() })
     })
 }
@@ -128,12 +134,9 @@ fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
         let delta = if call.fails { i64::MAX } else { 1 };
         let added = match mode {
             Mode::Plain => add_with_plain_calls(&client, delta).await.map(|position| Success::Written { position }),
-            Mode::Combined => number.add(delta).await.map(|outcome| match outcome {
-                Outcome::Applied(counted) => Success::Written { position: counted.after },
-                Outcome::NotApplied(_) | Outcome::Unknown => Success::NoKnownWrite,
-            }),
+            Mode::Combined => number.add(delta).await.map(|counted| Success::Written { position: counted.after }),
         };
-        added.map_err(|error| error.to_string())
+        added.map_err(cause)
     })
 }
 
@@ -142,14 +145,14 @@ fn atomic_number_caller(client: Client, mode: Mode) -> Caller {
 ///
 /// Concurrent calls can write the same value, so the value cannot serve as the write's position.
 /// This function returns the node's new version instead.
-async fn add_with_plain_calls(client: &Client, delta: i64) -> Result<i64, NumberError> {
+async fn add_with_plain_calls(client: &Client, delta: i64) -> Result<i64, Error> {
     let (data, _) = client.get_data("/number").await?;
     let before: i64 = std::str::from_utf8(&data).unwrap().parse().unwrap();
     let Some(after) = before.checked_add(delta) else {
         // The value may come from a lagging server, so a correct addition syncs before it reports
         // an overflow. Do the same here, to keep the times comparable.
         client.sync("/number").await?;
-        return Err(NumberError::Overflow);
+        return Err(ErrorKind::Overflow.into());
     };
     let stat = client.set_data("/number", after.to_string().as_bytes()).await?;
     Ok(stat.version.into())
@@ -166,13 +169,13 @@ fn batched_read_caller(client: Client, mode: Mode) -> Caller {
         // Each successful write increments the node's version, so a read must return this number.
         let earlier_writes = writes.fetch_add(i32::from(changes_version), Ordering::Relaxed);
         if call.is_write {
-            let stat = client.set_data(path, b"1").await.map_err(|error| error.to_string())?;
+            let stat = client.set_data(path, b"1").await.map_err(cause)?;
             return Ok(Success::Written { position: stat.version.into() });
         }
         // A wrong version becomes an error, which fails the comparison with the plain run.
-        let (_, stat) = client.get_data(path).await.map_err(|error| error.to_string())?;
+        let (_, stat) = client.get_data(path).await.map_err(cause)?;
         if stat.version == earlier_writes {
-            Ok(Success::NoKnownWrite)
+            Ok(Success::Read)
         } else {
             Err(format!("version {} after {earlier_writes} writes", stat.version))
         }

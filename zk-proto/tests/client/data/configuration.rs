@@ -2,8 +2,8 @@
 
 use tokio::time::sleep;
 use zk_proto::{
-    Error,
-    recipes::{AtomicNumber, ConfigReleases, Count, NumberLayout, Outcome, RawSettings, Settings, SharedCount},
+    ErrorKind,
+    recipes::{AtomicNumber, ConfigReleases, Count, NumberLayout, RawSettings, Settings, SharedCount},
 };
 use zk_testing::tokio::Cluster;
 
@@ -28,13 +28,13 @@ async fn binary_numbers_cannot_tell_text() {
 async fn any_number_of_bad_releases_can_be_rolled_back() {
     let cluster = Cluster::new();
     let releases = ConfigReleases::new(&connect(&cluster).await, "/config", RawSettings).unwrap().keep(2);
-    let publish = async || releases.publish(&Settings::new()).await.unwrap().applied().unwrap();
+    let publish = async || releases.publish(&Settings::new()).await.unwrap();
     let good = publish().await;
 
     for _ in 0..5 {
         publish().await;
         releases.prune().await.unwrap();
-        assert_eq!(releases.switch_to(&good).await, Ok(Outcome::Applied(())));
+        assert_eq!(releases.switch_to(&good).await, Ok(()));
         assert!(releases.list().await.unwrap().len() <= 3);
     }
 
@@ -68,11 +68,11 @@ async fn an_update_keeps_unknown_json_fields_whether_or_not_the_type_collects_th
     let stored = async || client.get_data("/limits").await.unwrap().0;
 
     let collecting = SharedValue::new(&client, "/limits", Json::<Collecting>::new()).unwrap();
-    _ = collecting.update(|old| old.map(|old| Collecting { rate: 2, ..old })).await.unwrap();
+    collecting.update(|old| old.map(|old| Collecting { rate: 2, ..old })).await.unwrap();
     assert_eq!(stored().await, r#"{"rate":2,"blocked":["shop"]}"#);
 
     let plain = SharedValue::new(&client, "/limits", Json::<Plain>::new()).unwrap();
-    _ = plain.update(|old| old.map(|old| Plain { rate: old.rate + 1 })).await.unwrap();
+    plain.update(|old| old.map(|old| Plain { rate: old.rate + 1 })).await.unwrap();
     assert_eq!(stored().await, r#"{"rate":3,"blocked":["shop"]}"#);
 }
 
@@ -81,15 +81,15 @@ async fn an_update_leaves_a_value_that_it_cannot_decode() {
     let cluster = Cluster::new();
     let client = connect(&cluster).await;
     let count = SharedCount::new(&client, "/count", Count).unwrap();
-    assert!(count.set(&1).await.unwrap().applied().is_some());
+    count.set(&1).await.unwrap();
     sleep(SECOND).await;
     client.set_data("/count", b"a newer format").await.unwrap();
     sleep(SECOND).await;
-    assert_eq!(count.current().value(), Some(&1));
-    assert!(count.current().rejected().is_some());
+    assert_eq!(count.current().unwrap().value(), Some(&1));
+    assert!(count.current().unwrap().rejected().is_some());
 
     let updated = count.update(|count| count.map(|count| count + 1)).await;
 
-    assert!(matches!(updated, Err(Error::NotAValue(_))), "{updated:?}");
+    assert!(matches!(&updated, Err(error) if matches!(error.kind(), ErrorKind::NotAValue(_))), "{updated:?}");
     assert_eq!(client.get_data("/count").await.unwrap().0, "a newer format");
 }

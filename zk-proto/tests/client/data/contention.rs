@@ -9,7 +9,7 @@ async fn all_tasks_of_a_client_add_to_a_number_in_two_round_trips() {
     let measured = measure_throughputs(Sessions::Shared, async |client, counter| {
         let number = AtomicNumber::new(&client, "/number").unwrap();
         loop {
-            assert!(number.add(1).await.unwrap().applied().is_some());
+            number.add(1).await.unwrap();
             counter.increment();
         }
     })

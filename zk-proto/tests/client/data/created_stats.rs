@@ -1,10 +1,10 @@
-//! The `Stat` in the outcome of an update that creates its node.
+//! The `Stat` in the result of an update that creates its node.
 
 use zk_proto::Limits;
 
 use crate::prelude::*;
 
-type Updated = Result<Outcome<Option<Stat>>, Error>;
+type Updated = Result<Option<Stat>, Error>;
 
 async fn create(client: &Client) -> Updated {
     update(client, "/a", |_| Change::set("new")).await
@@ -25,7 +25,7 @@ fn inject_at_read(env: &TestEnv, fault: Fault) {
 }
 
 /// Runs `create`, and lets the other client act between the create and its read. Returns the
-/// outcome, and the node's `Stat` before the other client has acted.
+/// result, and the node's `Stat` before the other client has acted.
 fn create_while(meanwhile: impl AsyncFnOnce(&Client)) -> (Updated, Stat) {
     // With these limits, the read waits for the reply to the create, which takes a second.
     let mut limits = Limits::default();
@@ -34,7 +34,7 @@ fn create_while(meanwhile: impl AsyncFnOnce(&Client)) -> (Updated, Stat) {
         |builder| builder.limits(limits),
         async |env| {
             env.limit_replies_per_second(1);
-            let (_, mut watcher) = env.other_client.exists("/a").watch().await.unwrap();
+            let (_, watcher) = env.other_client.exists("/a").watch().await.unwrap();
             let act = async {
                 watcher.changed().await.unwrap();
                 let created = stat_on_server(&env, "/a");
@@ -64,20 +64,18 @@ fn each_call_that_creates_a_node_returns_its_stat_on_every_server() {
                 let value = |path| SharedValue::new(client, path, Utf8).unwrap();
                 let map = SharedMap::new(client, "/map", Utf8).unwrap();
 
-                let outcomes = [
+                let results = [
                     ("/a", create(client).await),
                     ("/exact", exact.run(|_| Change::set("new")).await),
                     ("/set", value("/set").set(&text).await),
-                    ("/missing", value("/missing").set_if_missing(&text).await),
                     ("/updated", value("/updated").update(|_| Some(text.clone())).await),
                     ("/map/set", map.set("set", &text).await),
-                    ("/map/missing", map.set_if_missing("missing", &text).await),
                 ];
 
-                for (path, outcome) in outcomes {
+                for (path, result) in results {
                     let stat = stat_on_server(&env, path);
                     assert_ne!(stat.ctime, 0);
-                    assert_eq!(outcome, Ok(Outcome::Applied(Some(stat))), "{path} on {version:?}");
+                    assert_eq!(result, Ok(Some(stat)), "{path} on {version:?}");
                 }
             },
         );
@@ -103,17 +101,17 @@ fn the_read_is_sent_without_waiting_for_the_reply_to_the_create() {
 
 #[test]
 fn a_later_write_by_another_client_does_not_show_in_the_stat() {
-    let (outcome, created) = create_while(async |other| _ = other.set_data("/a", b"longer").await.unwrap());
+    let (result, created) = create_while(async |other| _ = other.set_data("/a", b"longer").await.unwrap());
 
-    assert_eq!(outcome, Ok(Outcome::Applied(Some(created))));
+    assert_eq!(result, Ok(Some(created)));
 }
 
 #[test]
 fn the_stat_of_a_replacement_is_not_returned() {
-    let (outcome, _) =
+    let (result, _) =
         create_while(async |other| _ = other.multi().delete("/a", None).create("/a", b"new").await.unwrap());
 
-    assert_eq!(outcome, Ok(Outcome::Applied(None)));
+    assert_eq!(result, Ok(None));
 }
 
 #[test]
@@ -122,13 +120,13 @@ fn a_refused_read_leaves_the_create_applied() {
         run(async |env| {
             inject_at_read(&env, Fault::Refuse(code));
 
-            assert_eq!(create(&env.client).await, Ok(Outcome::Applied(None)));
+            assert_eq!(create(&env.client).await, Ok(None));
         });
     }
 }
 
 #[test]
-fn the_outcome_does_not_wait_for_a_reconnect() {
+fn the_result_does_not_wait_for_a_reconnect() {
     run(async |env| {
         inject_at_read(&env, Fault::StopAnswering);
         let outage = async {
@@ -136,9 +134,9 @@ fn the_outcome_does_not_wait_for_a_reconnect() {
             env.cut_network();
         };
 
-        let (outcome, ()) = zip(create(&env.client), outage).await;
+        let (result, ()) = zip(create(&env.client), outage).await;
 
-        assert_eq!(outcome, Ok(Outcome::Applied(None)));
+        assert_eq!(result, Ok(None));
         assert!(matches!(env.client.state(), State::Suspended { .. }));
     });
 }
@@ -150,7 +148,7 @@ fn a_time_limit_that_passes_during_the_read_leaves_the_create_applied() {
         async |env| {
             inject_at_read(&env, Fault::StopAnswering);
 
-            assert_eq!(create(&env.client).await, Ok(Outcome::Applied(None)));
+            assert_eq!(create(&env.client).await, Ok(None));
             assert!(env.client.state().is_connected());
         },
     );
@@ -159,7 +157,7 @@ fn a_time_limit_that_passes_during_the_read_leaves_the_create_applied() {
 #[test]
 fn a_number_does_not_read_the_stat_that_it_discards() {
     run(async |env| {
-        AtomicNumber::new(&env.client, "/a").unwrap().add(1).await.unwrap().applied().unwrap();
+        AtomicNumber::new(&env.client, "/a").unwrap().add(1).await.unwrap();
 
         assert_eq!(env.requests().last().unwrap().op, OpCode::Multi);
     });

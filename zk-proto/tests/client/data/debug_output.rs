@@ -11,7 +11,7 @@ fn releases_print_no_settings() {
         let _unread = leave_unread_reply(&env).await;
         let releases = ConfigReleases::new(&env.client, "/config", RawSettings).unwrap();
         let settings = Settings::from([("password".to_string(), Bytes::from(SECRET))]);
-        releases.publish(&settings).await.unwrap().into_result().unwrap();
+        releases.publish(&settings).await.unwrap();
         let followed = releases.follow().unwrap();
 
         assert_prints_contents(followed.ready().await.unwrap());
@@ -29,6 +29,6 @@ fn a_transaction_prints_no_data_that_it_has_read() {
             assert_prints_only_path("/password", &[&*nodes]);
             Ok::<_, Error>(())
         });
-        read.await.unwrap().into_result().unwrap();
+        read.await.unwrap();
     });
 }

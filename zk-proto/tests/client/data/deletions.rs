@@ -6,7 +6,7 @@ use crate::prelude::*;
 fn a_tree_that_is_created_right_after_the_deletion_stays() {
     run(async |env| {
         ensure_path(&env.other_client, "/job/old", None).await.unwrap();
-        let (_, mut watcher) = env.other_client.exists("/job").watch().await.unwrap();
+        let (_, watcher) = env.other_client.exists("/job").watch().await.unwrap();
         // This slows only `env.client`, so the new tree exists before `delete_recursive` returns.
         env.limit_replies_per_second(10);
         let next_job = async {
@@ -52,7 +52,7 @@ fn the_root_of_a_chroot_is_refused() {
         let client = env.client.chroot("/apps/shop").unwrap();
 
         // As on a server, "/" cannot be deleted.
-        assert_eq!(delete_recursive(&client, "/").await, Err(Error::Server(ErrorCode::BadArguments)));
+        assert_eq!(delete_recursive(&client, "/").await, Err(ErrorKind::Server(ErrorCode::BadArguments).into()));
 
         let remaining_paths = Vec::from_iter(env.acls_by_path().into_keys());
         assert_eq!(remaining_paths, ["/apps", "/apps/shop", "/apps/shop/orders"]);

@@ -13,21 +13,21 @@ async fn publish_unreadable_release(env: &TestEnv, releases: &ConfigReleases<Raw
         let is_bad = request.op == OpCode::GetData && request.path.as_ref().is_some_and(|path| path.ends_with("/bad"));
         is_bad.then_some(Fault::Disconnect(Lost::Reply))
     });
-    releases.publish(&Settings::from([("bad".into(), "large".into())])).await.unwrap().applied().unwrap();
+    releases.publish(&Settings::from([("bad".into(), "large".into())])).await.unwrap();
 }
 
 #[test]
 fn a_release_subscriber_keeps_the_last_release_backs_off_and_recovers() {
     run(async |env| {
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
-        releases.publish(&release("first")).await.unwrap().applied().unwrap();
+        releases.publish(&release("first")).await.unwrap();
         let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
         followed.ready().await.unwrap();
 
         publish_unreadable_release(&env, &releases).await;
         env.sleep_ms(300_000).await;
 
-        let view = followed.current();
+        let view = followed.current().unwrap();
         assert_eq!(view.value(), Some(&release("first")));
         assert!(view.is_stale() && view.rejected().is_some(), "{view:?}");
         // The back-off is that of a tree cache.
@@ -35,7 +35,7 @@ fn a_release_subscriber_keeps_the_last_release_backs_off_and_recovers() {
 
         env.clear_fault_filter();
         env.sleep_ms(600_000).await;
-        let view = followed.current();
+        let view = followed.current().unwrap();
         assert_eq!(view.value().unwrap()["bad"], "large");
         assert!(!view.is_stale() && view.rejected().is_none(), "{view:?}");
     });
@@ -47,13 +47,13 @@ fn a_release_subscriber_reports_the_error_from_ready_and_reads_the_next_release_
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
         publish_unreadable_release(&env, &releases).await;
         let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
-        assert!(matches!(followed.ready().await, Err(Error::LostRepeatedly { .. })));
+        assert!(matches!(followed.ready().await.unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
 
         env.client.connected().await.unwrap();
-        releases.publish(&release("next")).await.unwrap().applied().unwrap();
+        releases.publish(&release("next")).await.unwrap();
         // Far shorter than the back-off.
         env.sleep_ms(100).await;
 
-        assert_eq!(followed.current().value(), Some(&release("next")));
+        assert_eq!(followed.current().unwrap().value(), Some(&release("next")));
     });
 }

@@ -10,9 +10,12 @@ fn an_empty_name_deletes_no_tree() {
         ensure_path(&env.client, "/tenants/a/jobs", None).await.unwrap();
 
         for path in [path::join("/tenants", ""), path::join(&path::join("/tenants", ""), "a")] {
-            assert!(matches!(delete_recursive(&env.client, &path).await, Err(Error::Invalid(_))), "{path}");
+            assert!(
+                matches!(delete_recursive(&env.client, &path).await.unwrap_err().kind(), ErrorKind::Invalid(_)),
+                "{path}"
+            );
         }
-        assert!(matches!(env.client.chroot(""), Err(Error::Invalid(_))));
+        assert!(matches!(env.client.chroot(""), Err(error) if matches!(error.kind(), ErrorKind::Invalid(_))));
 
         assert_eq!(env.children("/tenants/a"), ["jobs"]);
     });
@@ -22,15 +25,15 @@ fn an_empty_name_deletes_no_tree() {
 fn every_write_of_a_map_refuses_a_value_of_zero_bytes() {
     run(async |env| {
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap();
-        map.set("key", &"old".into()).await.unwrap().into_result().unwrap();
+        map.set("key", &"old".into()).await.unwrap();
         let seen = map.caught_up().await.unwrap();
         let empty = String::new();
 
         for key in ["key", "missing"] {
             let results = [
-                map.set(key, &empty).await,
-                map.set_if_missing(key, &empty).await,
-                map.compare_and_set(&seen, key, &empty).await,
+                map.set(key, &empty).await.map(drop),
+                map.set_if_missing(key, &empty).await.map(drop),
+                map.compare_and_set(&seen, key, &empty).await.map(drop),
             ];
             for result in results {
                 assert!(result.unwrap_err().to_string().contains("zero bytes"));

@@ -1,11 +1,11 @@
 //! Fault injection for updates, counters, config releases and bulk writes: the reported outcome
 //! must match the server's state.
 //!
-//! For example, the server applies an update, but the reply is lost. The client may report
-//! `Applied` or `Unknown`, but never `NotApplied`.
+//! For example, the server applies an update, but the reply is lost. The call may succeed or fail
+//! with `Lost`, but must never claim that the update was not applied.
 //!
 //! `with_each_refusal_or_write_fault` loses no write in transit, so tests expect the write on the
-//! server even after `Unknown`.
+//! server even after `Lost`.
 
 use crate::{
     prelude::*,
@@ -16,20 +16,24 @@ use crate::{
 };
 
 impl TestEnv {
-    /// Checks that a write is reported as applied, or as `Unknown` after a lost connection.
-    fn expect_applied_or_unknown<T>(&self, outcome: Outcome<T>) {
-        let outcome = outcome.map(|_| ());
-        let was_reply_lost = outcome == Outcome::Unknown && self.has_lost_connection();
-        assert!(outcome == Outcome::Applied(()) || was_reply_lost, "{outcome:?}");
+    /// Makes a write, and retries it after an injected refusal. Returns `None` if it fails with
+    /// `Lost`, which is allowed only after a lost connection.
+    async fn write_unless_lost<T>(&self, mut write: impl AsyncFnMut() -> Result<T, Error>) -> Option<T> {
+        self.retry_once(async || match write().await {
+            Err(error) if *error.kind() == ErrorKind::Lost && self.has_lost_connection() => Ok(None),
+            result => result.map(Some),
+        })
+        .await
     }
 
-    /// As `expect_applied_or_unknown`, but first waits until a stalled server has applied a late
-    /// write. The caller can then check the server's data.
-    async fn expect_eventually_applied<T>(&self, outcome: Outcome<T>) {
-        if matches!(outcome, Outcome::Unknown) && self.has_late_write() {
+    /// As `write_unless_lost`, but also waits until a stalled server has applied a late write. The
+    /// caller can then check the server's data.
+    async fn write_and_settle<T>(&self, write: impl AsyncFnMut() -> Result<T, Error>) -> Option<T> {
+        let written = self.write_unless_lost(write).await;
+        if written.is_none() && self.has_late_write() {
             self.wait_for_retries().await;
         }
-        self.expect_applied_or_unknown(outcome);
+        written
     }
 
     /// Checks that a node exists exactly if its create succeeded. An error that leaves the outcome
@@ -48,16 +52,18 @@ impl TestEnv {
 fn an_update_creates_sets_and_deletes_a_node() {
     with_each_refusal_or_write_fault(async |env| {
         for change in [Change::set("first"), Change::set("second"), Change::Delete] {
-            let outcome = env.retry_once(async || update(&env.client, "/a/b", |_| change.clone()).await).await;
-            env.expect_eventually_applied(outcome).await;
+            env.write_and_settle(async || update(&env.client, "/a/b", |_| change.clone()).await).await;
             let change_on_server = match env.data("/a/b") {
                 Some(data) => Change::Set(data),
                 None => Change::Delete,
             };
             assert_eq!(change_on_server, change);
         }
-        let declined = env.retry_once(async || update(&env.client, "/a/b", |_| Change::None).await).await;
-        assert_eq!(declined, Outcome::NotApplied(Reason::Declined));
+        let decline = async || match update(&env.client, "/a/b", |_| Change::None).await {
+            Err(error) if *error.kind() == ErrorKind::Declined => Ok(()),
+            result => Err(result.unwrap_err()),
+        };
+        env.retry_once(decline).await;
     });
 }
 
@@ -65,21 +71,20 @@ fn an_update_creates_sets_and_deletes_a_node() {
 fn combined_additions_are_applied_together_or_not_at_all() {
     with_each_refusal_or_write_fault(async |env| {
         let number = AtomicNumber::new(&env.client, "/a").unwrap();
-        let add = async |delta| env.retry_once(async || number.add(delta).await).await;
+        let add = async |delta| env.write_unless_lost(async || number.add(delta).await).await;
 
         // A client combines concurrent additions to one number into a single write.
         let (one, two) = zip(add(1), add(2)).await;
 
         let total = env.retry_once(async || number.get().await).await;
-        for (delta, outcome) in [(1, one), (2, two)] {
-            if let Some(counted) = outcome.applied() {
+        for (delta, added) in [(1, one), (2, two)] {
+            if let Some(counted) = added {
                 assert_eq!(counted.after - counted.before, delta);
             }
             // The deltas 1 and 2 are distinct bits, so `total & delta` shows whether this one was
             // added.
             let is_in_total = total & delta != 0;
-            assert!(is_in_total || outcome == Outcome::Unknown, "{total}, {outcome:?}");
-            env.expect_applied_or_unknown(outcome);
+            assert!(is_in_total || added.is_none(), "{total}, {added:?}");
         }
         // The additions share one write, so both are applied or neither is. This test does not wait
         // for a late write, so `get` may have read the total before it.
@@ -100,12 +105,11 @@ fn a_transaction_moves_data_exactly_once() {
             nodes.delete("/from")
         };
         // No other client writes meanwhile, so there is no conflict for a policy to retry.
-        let outcome = env.retry_once(async || transact(&env.client, RetryPolicy::never(), move_job).await).await;
-        env.expect_eventually_applied(outcome).await;
+        env.write_and_settle(async || transact(&env.client, RetryPolicy::never(), move_job).await).await;
 
         let read = async |nodes: &mut Transaction| Ok((nodes.read("/from").await?, nodes.read("/to").await?));
         let found = env.retry_once(async || transact(&env.client, RetryPolicy::never(), read).await).await;
-        assert_eq!(found, Outcome::Applied((None, Some("job".into()))));
+        assert_eq!(found, (None, Some("job".into())));
     });
 }
 
@@ -113,15 +117,13 @@ fn a_transaction_moves_data_exactly_once() {
 fn shared_value_and_map_writes_reach_the_server() {
     with_each_refusal_or_write_fault(async |env| {
         let value = SharedValue::new(&env.client, "/value", Utf8).unwrap();
-        let outcome = env.retry_once(async || value.set_if_missing(&"first".into()).await).await;
+        let created = env.write_unless_lost(async || value.set_if_missing(&"first".into()).await).await;
         // No need to wait for a late write: `set_if_missing` retries while the node is missing.
-        env.expect_applied_or_unknown(outcome);
+        assert_ne!(created, Some(false));
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap();
-        let outcome = env.retry_once(async || map.set("a/b", &"first".into()).await).await;
-        env.expect_eventually_applied(outcome).await;
+        env.write_and_settle(async || map.set("a/b", &"first".into()).await).await;
         assert_eq!([env.data("/value").unwrap(), env.data("/map/a/b").unwrap()], ["first"; 2]);
-        let outcome = env.retry_once(async || map.remove("a/b").await).await;
-        env.expect_eventually_applied(outcome).await;
+        assert_ne!(env.write_and_settle(async || map.remove("a/b").await).await, Some(false));
         assert_eq!(env.data("/map/a/b"), None);
     });
 }
@@ -134,10 +136,12 @@ fn unique_writes_are_confirmed_after_a_lost_reply() {
         for text in ["first", "second"].map(String::from) {
             // Let both caches catch up, because `compare_and_set` needs an up-to-date view.
             env.wait_for_retries().await;
-            let set = env.retry_once(async || value.compare_and_set(&value.current(), &text).await).await;
-            assert!(set.applied().is_some() || !env.can_determine_outcome());
-            let set = env.retry_once(async || map.compare_and_set(&map.current(), "a", &text).await).await;
-            assert!(set.applied().is_some() || !env.can_determine_outcome());
+            let set =
+                env.write_unless_lost(async || value.compare_and_set(&value.current().unwrap(), &text).await).await;
+            assert!(set.is_some() || !env.can_determine_outcome());
+            let set =
+                env.write_unless_lost(async || map.compare_and_set(&map.current().unwrap(), "a", &text).await).await;
+            assert!(set.is_some() || !env.can_determine_outcome());
         }
     });
 }
@@ -147,22 +151,19 @@ async fn publish_two_releases(env: TestEnv, batch: usize) {
     let ours = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap().batch(batch).keep(1);
     let theirs = ConfigReleases::new(&env.other_client, "/a", RawSettings).unwrap().follow().unwrap();
     for value in ["first", "second"] {
-        let outcome = env.retry_once(async || ours.publish(&settings(value)).await).await;
-        if outcome == Outcome::Unknown {
+        if env.write_unless_lost(async || ours.publish(&settings(value)).await).await.is_none() {
             assert!(!env.can_determine_outcome());
-            // The check below needs the old release to be gone. After `Unknown`, `publish` may not
+            // The check below needs the old release to be gone. After `Lost`, `publish` may not
             // have pruned it.
             ours.prune().await.unwrap();
         }
-        env.expect_applied_or_unknown(outcome);
         env.wait_for_retries().await;
-        assert_eq!(theirs.current().value(), Some(&settings(value)));
+        assert_eq!(theirs.current().unwrap().value(), Some(&settings(value)));
         assert_eq!(env.children("/a/releases").len(), 1, "an old or partly written release is left");
     }
     // Expose `list` and `switch_to` to faults too. The only release left is the current one.
     let names = env.retry_once(async || ours.list().await).await;
-    let outcome = env.retry_once(async || ours.switch_to(&names[0]).await).await;
-    env.expect_applied_or_unknown(outcome);
+    env.write_unless_lost(async || ours.switch_to(&names[0]).await).await;
 }
 
 #[test]

@@ -6,6 +6,11 @@ use NumberLayout::{CuratorInt, CuratorLong};
 /// The header that Curator writes, then 41 as an `i64` in a stored block, and the trailer.
 const GZIP: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\0\xff\x01\x08\0\xf7\xff\0\0\0\0\0\0\0\x29\x05\x47\x90\x27\x08\0\0\0";
 
+#[track_caller]
+fn assert_not_a_value(error: &Error, expected: &str) {
+    assert!(matches!(error.kind(), ErrorKind::NotAValue(why) if why.contains(expected)), "{error}");
+}
+
 #[test]
 fn data_of_another_length_is_corrupt_and_stays_unchanged() {
     let table: [(NumberLayout, &[u8]); 15] = [
@@ -29,15 +34,15 @@ fn data_of_another_length_is_corrupt_and_stays_unchanged() {
         run(async |env| {
             env.client.create("/n", data).await.unwrap();
             let number = AtomicNumber::new(&env.client, "/n").unwrap().layout(layout);
-            let corrupt = NumberError::Corrupt(Bytes::from_static(data));
+            let corrupt = number.get().await.unwrap_err();
 
-            assert_eq!(number.get().await.unwrap_err(), corrupt);
+            assert_not_a_value(&corrupt, "does not contain a number");
             assert_eq!(number.add(1).await.unwrap_err(), corrupt);
             assert_eq!(number.update(|_| Some(1)).await.unwrap_err(), corrupt);
             assert_eq!(env.client.get_data("/n").await.unwrap().0, data);
 
             // An operator can still replace the data on purpose.
-            assert_eq!(number.set(7).await, Ok(Outcome::Applied(())));
+            assert_eq!(number.set(7).await, Ok(()));
             assert_eq!(number.get().await, Ok(7));
         });
     }
@@ -53,7 +58,7 @@ fn a_number_whose_bytes_look_like_text_or_gzip_reads_back() {
         for (layout, value) in table {
             let number = AtomicNumber::new(&env.client, "/n").unwrap().layout(layout);
 
-            assert_eq!(number.set(value).await, Ok(Outcome::Applied(())));
+            assert_eq!(number.set(value).await, Ok(()));
 
             assert_eq!(number.get().await, Ok(value));
         }
@@ -66,17 +71,17 @@ fn no_write_is_computed_from_eight_digits() {
         env.client.create("/n", b"10000000").await.unwrap();
         let number = AtomicNumber::new(&env.client, "/n").unwrap();
         let as_binary = i64::from_be_bytes(*b"10000000");
-        let ambiguous = NumberError::Ambiguous(Bytes::from_static(b"10000000"));
+        let ambiguous = number.add(1).await.unwrap_err();
 
         assert_eq!(number.get().await, Ok(as_binary));
-        assert_eq!(number.add(1).await.unwrap_err(), ambiguous);
+        assert_not_a_value(&ambiguous, r#""10000000", which may be text"#);
         assert_eq!(number.update(|_| Some(1)).await.unwrap_err(), ambiguous);
         assert_eq!(number.compare_and_set(as_binary, 1).await.unwrap_err(), ambiguous);
         assert_eq!(IdAllocator::new(number.clone(), 5.try_into().unwrap()).take().await.unwrap_err(), ambiguous);
         assert_eq!(env.data("/n").unwrap(), "10000000");
 
-        assert_eq!(number.set(7).await, Ok(Outcome::Applied(())));
-        assert_eq!(number.add(1).await, Ok(Outcome::Applied(Counted { before: 7, after: 8 })));
+        assert_eq!(number.set(7).await, Ok(()));
+        assert_eq!(number.add(1).await, Ok(Counted { before: 7, after: 8 }));
     });
 }
 
@@ -87,6 +92,6 @@ fn a_32_bit_counter_counts_through_numbers_that_look_like_digits() {
 
         let added = AtomicNumber::new(&env.client, "/n").unwrap().layout(CuratorInt).add(1).await;
 
-        assert_eq!(added, Ok(Outcome::Applied(Counted { before: 808_464_432, after: 808_464_433 })));
+        assert_eq!(added, Ok(Counted { before: 808_464_432, after: 808_464_433 }));
     });
 }

@@ -3,7 +3,7 @@
 //! Suppose that a create of `/a` gets no reply, and is resent. Two things can go wrong:
 //!
 //! * The original was applied, so the resend fails with `NodeExists`. The client reads the node to
-//!   find out whether that has happened. If it cannot tell, the call fails with `Error::Lost`.
+//!   find out whether that has happened. If it cannot tell, the call fails with `ErrorKind::Lost`.
 //! * A stalled server applies the original after the resend. This *late copy* would bring `/a` back
 //!   if the caller had deleted it meanwhile. So the call returns only when no copy can arrive.
 
@@ -119,7 +119,7 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
             if was_resent && theirs == "same" {
                 assert_eq!(created.err(), None);
             } else {
-                assert_eq!(created.err(), Some(Error::Server(ErrorCode::NodeExists)));
+                assert_eq!(created.err(), Some(ErrorKind::Server(ErrorCode::NodeExists).into()));
             }
             assert_eq!(env.data("/a"), None);
         });
@@ -129,7 +129,7 @@ fn a_node_that_another_client_has_created_first_stays_deleted() {
 #[test]
 fn an_answered_write_is_sent_once_and_a_sequential_create_is_never_sent() {
     run(async |env| {
-        let missing = env.client.delete("/a").idempotent().detailed().await.unwrap_err();
+        let missing = env.client.delete("/a").idempotent().await.unwrap_err();
         // Each resend would create another node, so the client rejects this call without sending
         // it. The error suggests alternatives, such as the `KeptNode` recipe.
         let sequential = env.client.create("/a", b"").sequential().parents().idempotent().await.unwrap_err();
@@ -145,7 +145,9 @@ fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
     // Our write expects version 0, so its resend fails, and the client reads the node:
     // * After a lost request, "theirs" is version 1, which proves that ours was never applied.
     // * After a lost reply, "theirs" is version 2, and the client cannot tell who wrote version 1.
-    for (loss, expected) in [(Lost::Request, Error::Server(ErrorCode::BadVersion)), (Lost::Reply, Error::Lost)] {
+    for (loss, expected) in
+        [(Lost::Request, ErrorKind::Server(ErrorCode::BadVersion).into()), (Lost::Reply, ErrorKind::Lost.into())]
+    {
         run(async |env| {
             env.other_client.create("/a", b"").await.unwrap();
             lose_at_position(&env, 0, loss);
@@ -174,7 +176,7 @@ fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
             let (deleted, created) =
                 zip(delete, env.other_client.multi().create("/a", b"").op(extra_op).into_future()).await;
 
-            assert_eq!(deleted, Err(Error::Lost));
+            assert_eq!(deleted, Err(ErrorKind::Lost.into()));
             assert_eq!(created.err(), None);
         });
     }
@@ -188,7 +190,7 @@ fn a_lost_delete_of_a_known_node_with_children_is_refused() {
         env.client.multi().create("/a", b"").create("/a/child", b"").await.unwrap();
         lose_at_position(&env, 1, Lost::Reply);
 
-        assert_eq!(env.client.delete("/a").idempotent().await, Err(Error::Server(ErrorCode::NotEmpty)));
+        assert_eq!(env.client.delete("/a").idempotent().await, Err(ErrorKind::Server(ErrorCode::NotEmpty).into()));
     });
 }
 
@@ -200,7 +202,7 @@ fn an_equal_ephemeral_node_of_another_session_is_a_conflict() {
 
         let created = env.client.create("/a", b"").ephemeral().idempotent().await;
 
-        assert_eq!(created, Err(Error::Server(ErrorCode::NodeExists)));
+        assert_eq!(created, Err(ErrorKind::Server(ErrorCode::NodeExists).into()));
     });
 }
 
@@ -218,21 +220,21 @@ fn retries_stop_at_the_timeout_at_expiry_or_after_four_disconnects() {
         // can resend.
         Case {
             loss: Lost::RequestHeldByStall,
-            expected: Error::TimedOut { sent: Sent::Perhaps },
+            expected: ErrorKind::TimedOut { sent: Sent::Perhaps }.into(),
             writes: 1,
             is_transient: true,
         },
         // The client does not resend a write in a new session.
         Case {
             loss: Lost::RequestAndSession,
-            expected: Error::Ended { end: End::Expired, sent: Sent::Perhaps },
+            expected: ErrorKind::Ended { end: End::Expired, sent: Sent::Perhaps }.into(),
             writes: 1,
             is_transient: true,
         },
         // After four disconnects, the write itself is the likely cause, so a retry would not help.
         Case {
             loss: Lost::Request,
-            expected: Error::LostRepeatedly { connections: 4 },
+            expected: ErrorKind::LostRepeatedly { connections: 4 }.into(),
             writes: 4,
             is_transient: false,
         },
@@ -295,7 +297,7 @@ fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
         let set = env.client.set_data("/", b"").idempotent().into_future();
         let (set, created) = zip(set, env.client.create("/a", b"").idempotent().into_future()).await;
 
-        assert_eq!(set.err(), Some(Error::LostRepeatedly { connections: 4 }));
+        assert_eq!(set.err(), Some(ErrorKind::LostRepeatedly { connections: 4 }.into()));
         assert_eq!(created.err(), None);
     });
 }
@@ -314,8 +316,8 @@ fn an_equal_write_from_before_the_call_is_a_conflict() {
         let create = env.client.create("/a", b"").idempotent().into_future();
         let (created, set) = zip(create, env.client.set_data("/b", b"1").version(0).idempotent().into_future()).await;
 
-        assert_eq!(created, Err(Error::Server(ErrorCode::NodeExists)));
-        assert_eq!(set, Err(Error::Server(ErrorCode::BadVersion)));
+        assert_eq!(created, Err(ErrorKind::Server(ErrorCode::NodeExists).into()));
+        assert_eq!(set, Err(ErrorKind::Server(ErrorCode::BadVersion).into()));
     });
 }
 

@@ -25,7 +25,7 @@ fn ids_repeat_no_result_of_an_addition() {
 
         for _ in 0..4 {
             taken.push(ids.take().await.unwrap());
-            taken.push(number.add(1).await.unwrap().into_result().unwrap().after);
+            taken.push(number.add(1).await.unwrap().after);
         }
 
         assert_eq!(taken, [1, 4, 2, 5, 6, 9, 7, 10]);
@@ -36,7 +36,7 @@ fn ids_repeat_no_result_of_an_addition() {
 fn ids_end_below_the_highest_number() {
     run(async |env| {
         let (number, mut ids) = number_and_allocator(&env);
-        number.set(i64::MAX - 3).await.unwrap().into_result().unwrap();
+        number.set(i64::MAX - 3).await.unwrap();
 
         assert_eq!([ids.take().await.unwrap(), ids.take().await.unwrap()], [i64::MAX - 2, i64::MAX - 1]);
         assert!(ids.take().await.is_err());

@@ -64,7 +64,7 @@ fn an_exact_update_does_not_bring_a_deleted_node_back() {
             let exact = Update::new(&env.client, "/x").unwrap().effect(Effect::ExactlyOnce);
 
             with_late_write(&env, OpCode::Multi, async {
-                assert!(exact.run(|_| Change::set("once")).await.unwrap().applied().is_some());
+                exact.run(|_| Change::set("once")).await.unwrap();
                 env.other_client.delete("/x").await.unwrap();
             })
             .await;
@@ -97,7 +97,7 @@ fn an_exact_update_is_applied_once_whichever_write_creates_its_marker() {
 
             let (added, ()) = with_late_write(&env, OpCode::Multi, zip(number.add(1), fail_marker_create)).await;
 
-            assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1), "{fault:?}");
+            assert_eq!(added.unwrap().after, 1, "{fault:?}");
             assert_eq!(number.get().await.unwrap(), 1, "{fault:?}");
             assert_eq!(env.ephemerals(), [""; 0], "{fault:?}");
         });
@@ -115,7 +115,7 @@ fn an_exact_update_blocks_its_lost_transaction_only_after_a_stall() {
 
             let added = number.add(1).await.unwrap();
 
-            assert_eq!(added.map(|counted| counted.after), Outcome::Applied(1), "{loss:?}");
+            assert_eq!(added.after, 1, "{loss:?}");
             assert_eq!(env.sent_count(OpCode::Create2), separate_marker_creates, "{loss:?}");
         });
     }
@@ -123,21 +123,21 @@ fn an_exact_update_blocks_its_lost_transaction_only_after_a_stall() {
 
 /// Retrying a versioned `setData` is safe: the new version makes the late write fail. But a late
 /// create could succeed once the node is deleted again, and a late delete once it is recreated. So
-/// `update` retries neither, and reports an unknown outcome, unless the delete has a witness.
+/// `update` retries neither, and fails with `Lost`, unless the delete has a witness.
 #[test]
 fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |env| {
-        // Returns the outcome, and the node's version after the late write has arrived.
+        // Returns the result, and the node's version after the late write has arrived.
         let stalled_update = async |change: Change| {
-            let outcome = with_late_write(&env, OpCode::Multi, update(&env.client, "/x", |_| change.clone())).await;
-            (outcome.unwrap().map(drop), env.other_client.exists("/x").await.unwrap().map(|stat| stat.version))
+            let result = with_late_write(&env, OpCode::Multi, update(&env.client, "/x", |_| change.clone())).await;
+            (result.map(drop), env.other_client.exists("/x").await.unwrap().map(|stat| stat.version))
         };
 
         // A create, a `setData` and a delete. Each is applied exactly once.
-        assert_eq!(stalled_update(Change::set("new")).await, (Outcome::Unknown, Some(0)));
-        assert_eq!(stalled_update(Change::set("changed")).await, (Outcome::Applied(()), Some(1)));
+        assert_eq!(stalled_update(Change::set("new")).await, (Err(ErrorKind::Lost.into()), Some(0)));
+        assert_eq!(stalled_update(Change::set("changed")).await, (Ok(()), Some(1)));
         // Before a delete, the first transaction only creates the witness, and is retried.
-        assert_eq!(stalled_update(Change::Delete).await, (Outcome::Applied(()), None));
+        assert_eq!(stalled_update(Change::Delete).await, (Ok(()), None));
 
         env.other_client.create("/x", b"").await.unwrap();
         let stall_delete = async {
@@ -145,7 +145,7 @@ fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
             env.set_fault_filter(move |_, request| fault.take_if(|_| request.entries == [OpCode::Delete; 3]));
             update(&env.client, "/x", |_| Change::Delete).await
         };
-        assert_eq!(with_late_write(&env, OpCode::Multi, stall_delete).await, Ok(Outcome::Applied(None)));
+        assert_eq!(with_late_write(&env, OpCode::Multi, stall_delete).await, Ok(None));
         assert_eq!(env.data("/x"), None);
 
         // This node can get no witness, so its delete is not retried.
@@ -155,7 +155,7 @@ fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
             env.set_fault_filter(move |_, request| fault.take_if(|_| request.entries == [OpCode::Delete]));
             update(&env.client, "/x", |_| Change::Delete).await
         };
-        assert_eq!(with_late_write(&env, OpCode::Multi, stall_delete).await, Ok(Outcome::Unknown));
+        assert_eq!(with_late_write(&env, OpCode::Multi, stall_delete).await, Err(ErrorKind::Lost.into()));
         assert_eq!(env.data("/x"), None);
     });
 }
@@ -164,12 +164,12 @@ fn an_update_retries_a_late_write_only_if_it_increments_a_version() {
 fn a_transaction_retries_a_late_write_only_if_it_increments_a_version() {
     run_with_short_session(async |env| {
         // As in the test above: the first round creates `/x`, and the second sets its data.
-        for (expected, version) in [(Outcome::Unknown, 0), (Outcome::Applied(()), 1)] {
+        for (expected, version) in [(Err(ErrorKind::Lost.into()), 0), (Ok(()), 1)] {
             let write = transact(&env.client, RetryPolicy::default(), async |transaction: &mut Transaction| {
                 transaction.write("/x", "data")
             });
 
-            assert_eq!(with_late_write(&env, OpCode::Multi, write).await, Ok(expected));
+            assert_eq!(with_late_write(&env, OpCode::Multi, write).await, expected);
             assert_eq!(env.other_client.exists("/x").await.unwrap().unwrap().version, version);
         }
     });
@@ -184,7 +184,7 @@ fn the_first_addition_to_a_number_is_applied_once() {
 
         let added = with_late_write(&env, OpCode::Multi, number.add(1)).await;
 
-        assert_eq!(added.unwrap().map(|counted| counted.after), Outcome::Applied(1));
+        assert_eq!(added.unwrap().after, 1);
         assert_eq!(number.get().await.unwrap(), 1);
     });
 }

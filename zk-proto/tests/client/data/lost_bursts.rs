@@ -16,10 +16,10 @@ enum Recipe {
 /// Creates `path` with `recipe`. Returns whether the recipe reports the write as applied.
 async fn create_after_read(client: Client, path: String, recipe: Recipe) -> bool {
     if recipe == Recipe::Update {
-        return matches!(update(&client, &path, |_| Change::set("new")).await, Ok(Outcome::Applied(_)));
+        return update(&client, &path, |_| Change::set("new")).await.is_ok();
     }
     let create = async |nodes: &mut Transaction| nodes.write(&path, Bytes::from("new"));
-    matches!(transact(&client, RetryPolicy::default(), create).await, Ok(Outcome::Applied(())))
+    transact(&client, RetryPolicy::default(), create).await.is_ok()
 }
 
 /// Makes the server apply one create below `/t`, and then go silent.

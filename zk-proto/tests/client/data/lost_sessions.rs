@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use zk_proto::{
-    Client, Error,
+    Client, Error, ErrorKind,
     code::OpCode,
-    recipes::{AtomicNumber, Effect, Outcome, RetryPolicy, SharedMap, SharedValue, Transaction, Utf8, transact},
+    recipes::{AtomicNumber, Effect, RetryPolicy, SharedMap, SharedValue, Transaction, Utf8, transact},
 };
 use zk_testing::tokio::{Cluster, explore};
 
@@ -23,15 +23,15 @@ enum Recipe {
 }
 
 /// Appends a `+` to the node `/v`.
-async fn append(client: &Client, recipe: Recipe) -> Outcome<()> {
+async fn append(client: &Client, recipe: Recipe) -> Result<(), Error> {
     if recipe == Recipe::Transact {
         let write = async |nodes: &mut Transaction| {
             let old = nodes.read("/v").await?.unwrap();
             nodes.write("/v", [&old[..], b"+"].concat())
         };
-        return transact(client, RetryPolicy::default(), write).await.unwrap();
+        return transact(client, RetryPolicy::default(), write).await;
     }
-    SharedValue::new(client, "/v", Utf8).unwrap().update(|old| Some(old? + "+")).await.unwrap().map(drop)
+    SharedValue::new(client, "/v", Utf8).unwrap().update(|old| Some(old? + "+")).await.map(drop)
 }
 
 #[tokio::test(start_paused = true)]
@@ -40,14 +40,14 @@ async fn writes_succeed_in_the_next_session() {
     let client = cluster.connect().await.unwrap();
 
     cluster.expire_before(OpCode::Multi);
-    assert!(SharedValue::new(&client, "/v", Utf8).unwrap().set(&"v".into()).await.unwrap().applied().is_some());
+    SharedValue::new(&client, "/v", Utf8).unwrap().set(&"v".into()).await.unwrap();
     for recipe in [Recipe::SharedValue, Recipe::Transact] {
         cluster.expire_before(OpCode::Multi);
-        assert_eq!(append(&client, recipe).await, Outcome::Applied(()));
+        assert_eq!(append(&client, recipe).await, Ok(()));
     }
     for effect in [Effect::AtMostOnce, Effect::ExactlyOnce] {
         cluster.expire_before(OpCode::Multi);
-        assert!(AtomicNumber::new(&client, "/n").unwrap().effect(effect).add(1).await.unwrap().applied().is_some());
+        AtomicNumber::new(&client, "/n").unwrap().effect(effect).add(1).await.unwrap();
     }
 
     assert_eq!(cluster.get("/v").unwrap().0.unwrap(), "v++");
@@ -60,7 +60,7 @@ async fn writes_succeed_in_the_next_session() {
 #[tokio::test(start_paused = true)]
 async fn a_write_is_applied_once_even_if_its_lost_attempt_arrives_late() {
     for recipe in [Recipe::SharedValue, Recipe::Transact] {
-        let mut outcomes = Vec::new();
+        let mut results = Vec::new();
         // The late write is sent after `step` half round trips. By step 3, `append` has read `/v`;
         // a real lost write could not come before that read. By the last step, `append` has
         // finished.
@@ -76,17 +76,17 @@ async fn a_write_is_applied_once_even_if_its_lost_attempt_arrives_late() {
             };
             cluster.expire_before(OpCode::Multi);
 
-            let (outcome, is_late_write_applied) = tokio::join!(append(&client, recipe), late_write);
+            let (result, is_late_write_applied) = tokio::join!(append(&client, recipe), late_write);
 
             // The late write and the retry both expect version 0, so exactly one succeeds.
             assert_eq!(cluster.get("/v").unwrap().0.unwrap(), "+", "{step}");
             // If the late write wins, the client cannot tell which client has changed the node.
-            assert_eq!(outcome == Outcome::Unknown, is_late_write_applied, "{step}");
-            outcomes.push(outcome);
+            assert_eq!(result == Err(ErrorKind::Lost.into()), is_late_write_applied, "{step}");
+            results.push(result);
         }
         // The steps have covered both orders: first the late write wins, then the retry.
-        outcomes.dedup();
-        assert_eq!(outcomes, [Outcome::Unknown, Outcome::Applied(())]);
+        results.dedup();
+        assert_eq!(results, [Err(ErrorKind::Lost.into()), Ok(())]);
     }
 }
 
@@ -101,8 +101,12 @@ fn set_if_missing_survives_any_fault_while_siblings_are_created() {
         let map = SharedMap::new(&second, "/config", Utf8)?;
         let default = "100".to_owned();
 
-        // The reported outcomes depend on the fault, but both nodes must always exist.
-        _ = tokio::try_join!(value.set_if_missing(&default), map.set_if_missing("burst", &default))?;
+        let results: [_; 2] =
+            tokio::join!(value.set_if_missing(&default), map.set_if_missing("burst", &default)).into();
+        // The results depend on the fault, but both nodes must always exist.
+        for error in results.into_iter().filter_map(Result::err) {
+            assert_eq!(*error.kind(), ErrorKind::Lost);
+        }
 
         assert_eq!(cluster.children("/config").unwrap().len(), 2);
         Ok::<_, Error>(())

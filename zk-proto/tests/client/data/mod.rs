@@ -31,6 +31,7 @@ mod protected;
 mod receipts;
 mod recreated_nodes;
 mod refusals;
+mod rejected_data;
 #[cfg(feature = "test-hooks")]
 mod releases;
 #[cfg(feature = "test-hooks")]

@@ -22,7 +22,7 @@ fn an_update_fails_after_four_disconnects() {
         assert!(error.to_string().contains("jute.maxbuffer"), "{error}");
         assert_eq!(env.faults().len(), 4);
         env.clear_fault_filter();
-        update(&env.client, "/a", |_| Change::set("small")).await.unwrap().into_result().unwrap();
+        update(&env.client, "/a", |_| Change::set("small")).await.unwrap();
     });
 }
 
@@ -32,7 +32,7 @@ fn a_large_update_survives_three_disconnects() {
         env.client.create("/a", b"old").await.unwrap();
         disconnect_at_writes(&env, 3);
 
-        update(&env.client, "/a", |_| Change::set(vec![0; LARGE_BYTES])).await.unwrap().into_result().unwrap();
+        update(&env.client, "/a", |_| Change::set(vec![0; LARGE_BYTES])).await.unwrap();
 
         assert_eq!(env.data("/a").unwrap().len(), LARGE_BYTES);
     });

@@ -43,13 +43,13 @@ fn views_reject_data_on_which_their_codec_panics_and_show_the_correction() {
         let followed = releases.follow().unwrap();
 
         for (written, shown) in [("first", "first"), ("bad", "first"), ("corrected", "corrected")] {
-            value.set(&written.into()).await.unwrap().applied().unwrap();
-            releases.publish(&written.into()).await.unwrap().applied().unwrap();
+            value.set(&written.into()).await.unwrap();
+            releases.publish(&written.into()).await.unwrap();
             env.sleep_ms(10).await;
 
-            let (value, map, release) = (value.current(), map.current(), followed.current());
-            assert_eq!([value.value(), map.get("key"), release.value()], [Some(&Bytes::from(shown)); 3]);
-            let rejections = [value.rejected(), map.entry("key").unwrap().rejected(), release.rejected()];
+            let (value, map, release) = (value.current().unwrap(), map.current().unwrap(), followed.current().unwrap());
+            assert_eq!([value.value(), map.get("key").unwrap(), release.value()], [Some(&Bytes::from(shown)); 3]);
+            let rejections = [value.rejected(), map.entry("key").unwrap().unwrap().rejected(), release.rejected()];
             assert_eq!(rejections.map(|why| why.is_some()), [written == "bad"; 3]);
             assert_eq!([value.is_stale(), map.is_stale(), release.is_stale()], [false; 3]);
         }

@@ -13,11 +13,15 @@ fn create_slot(client: &Client) -> ProtectedCreate<'_> {
 /// Returns `None` if an injected fault explains the call's error, and panics on any other error.
 ///
 /// After a lost reply, the client searches for its node. If the server refuses that search, the
-/// call may fail with `Error::Lost`. It must not if the search was only throttled, because the
+/// call may fail with `ErrorKind::Lost`. It must not if the search was only throttled, because the
 /// client must retry such a search itself.
 fn ok_unless_injected_or_unknown<T>(env: &TestEnv, result: Result<T, Error>) -> Option<T> {
     match (result, &env.faults()[..]) {
-        (Err(Error::Lost), [Fault::Disconnect(_), Fault::Refuse(code)]) if *code != ErrorCode::ThrottledOp => None,
+        (Err(error), [Fault::Disconnect(_), Fault::Refuse(code)])
+            if *error.kind() == ErrorKind::Lost && *code != ErrorCode::ThrottledOp =>
+        {
+            None
+        }
         (result, _) => env.ok_unless_injected(result),
     }
 }
@@ -109,7 +113,10 @@ fn the_time_limit_covers_an_outage_and_leaves_no_node() {
         };
 
         let took = timed(&env, async {
-            assert_eq!(zip(call.into_future(), cut_off).await.0, Err(Error::TimedOut { sent: Sent::Perhaps }));
+            assert_eq!(
+                zip(call.into_future(), cut_off).await.0,
+                Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into())
+            );
         });
         assert_eq!(took.await, SECOND);
         // The create was applied. The client deletes the node once it is connected again.
@@ -164,7 +171,7 @@ fn a_refused_call_does_not_search_for_its_node() {
             let created = create_slot(&env.client).await;
             env.wait_for_retries().await;
 
-            assert_eq!(created, Err(Error::Server(code)));
+            assert_eq!(created, Err(ErrorKind::Server(code).into()));
             assert_eq!(env.requests().len(), 1, "{code:?}");
         });
     }
@@ -195,7 +202,7 @@ fn a_node_that_would_outlive_its_session_is_refused_before_anything_is_sent() {
         let create = || env.client.create("/a/slot-", b"");
 
         for call in [create(), create().sequential(), create().container(), create().ttl(SECOND)] {
-            let error = call.parents().protected().detailed().await.unwrap_err().to_string();
+            let error = call.parents().protected().await.unwrap_err().to_string();
             assert!(error.contains("/a/slot-") && error.contains("`Queue` with `exact`"), "{error}");
         }
 
@@ -210,7 +217,7 @@ fn a_create_fails_after_causing_four_disconnects() {
     run(async |env| {
         env.set_fault_filter(|_, request| (request.op == OpCode::Create2).then_some(Fault::Disconnect(Lost::Request)));
 
-        assert_eq!(create_slot(&env.client).await, Err(Error::LostRepeatedly { connections: 4 }));
+        assert_eq!(create_slot(&env.client).await, Err(ErrorKind::LostRepeatedly { connections: 4 }.into()));
         assert_eq!(env.faults().len(), 4);
     });
 }
@@ -223,7 +230,7 @@ fn a_call_that_times_out_while_disconnected_is_never_sent() {
         let created = env.while_disconnected(call()).await;
         env.wait_for_retries().await;
 
-        assert_eq!(created, Err(Error::TimedOut { sent: Sent::No }));
+        assert_eq!(created, Err(ErrorKind::TimedOut { sent: Sent::No }.into()));
         assert_eq!(env.requests().len(), 0);
     });
 }
@@ -242,7 +249,7 @@ fn a_lost_create_reports_lost_if_the_search_for_its_node_fails() {
         let created = env.client.create("/slot-", b"").ephemeral().sequential().protected().await;
         env.wait_for_retries().await;
 
-        assert_eq!((created, env.ephemerals()), (Err(Error::Lost), vec![]));
+        assert_eq!((created, env.ephemerals()), (Err(ErrorKind::Lost.into()), vec![]));
     });
 }
 

@@ -10,7 +10,7 @@ fn an_updates_receipt_is_deleted_early_only_above_the_threshold() {
         let update = Update::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
         let request_after_write = async || {
             let before = env.requests().len();
-            assert!(update.run(|_| Change::set("new")).await.unwrap().applied().is_some());
+            update.run(|_| Change::set("new")).await.unwrap();
             env.sleep_ms(1).await;
             // The write is the first `Multi`.
             env.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)

@@ -6,8 +6,11 @@ use std::cell::Cell;
 use crate::prelude::*;
 
 /// Runs a transaction on `/box`, which contains `old`. After the first read, another client
-/// replaces the node. Returns the outcome, with the data that the last attempt has read.
-async fn replace_during(env: &TestEnv, change: fn(&mut Transaction) -> Result<(), Error>) -> Outcome<Option<Bytes>> {
+/// replaces the node. Returns the data that the last attempt has read.
+async fn replace_during(
+    env: &TestEnv,
+    change: fn(&mut Transaction) -> Result<(), Error>,
+) -> Result<Option<Bytes>, Error> {
     env.other_client.create("/box", b"old").await.unwrap();
     let is_first = Cell::new(true);
     let attempt = async |nodes: &mut Transaction| {
@@ -17,20 +20,22 @@ async fn replace_during(env: &TestEnv, change: fn(&mut Transaction) -> Result<()
         }
         change(nodes).map(|()| data)
     };
-    transact(&env.client, RetryPolicy::default(), attempt).await.unwrap()
+    transact(&env.client, RetryPolicy::default(), attempt).await
 }
 
 #[test]
 fn a_transaction_reads_the_new_node_before_it_deletes_it() {
     run(async |env| {
-        assert_eq!(replace_during(&env, |nodes| nodes.delete("/box")).await, Outcome::Applied(Some("new".into())));
+        assert_eq!(replace_during(&env, |nodes| nodes.delete("/box")).await, Ok(Some("new".into())));
         assert_eq!(env.acls_by_path().len(), 0);
     });
 }
 
 #[test]
 fn a_transaction_that_overwrites_the_new_node_has_an_unknown_outcome() {
-    run(async |env| assert_eq!(replace_during(&env, |nodes| nodes.write("/box", "ours")).await, Outcome::Unknown));
+    run(async |env| {
+        assert_eq!(replace_during(&env, |nodes| nodes.write("/box", "ours")).await, Err(ErrorKind::Lost.into()))
+    });
 }
 
 #[test]
@@ -38,13 +43,13 @@ fn an_update_that_overwrites_the_new_node_has_an_unknown_outcome() {
     run(async |env| {
         env.client.create("/box", b"old").await.unwrap();
 
-        let outcome = update(&env.client, "/box", |_| {
+        let updated = update(&env.client, "/box", |_| {
             // The same session applies this before the update's write.
             drop(env.client.multi().delete("/box", None).create("/box", b"new").send());
             Change::set("ours")
         });
 
-        assert_eq!(outcome.await, Ok(Outcome::Unknown));
+        assert_eq!(updated.await, Err(ErrorKind::Lost.into()));
     });
 }
 
@@ -53,7 +58,10 @@ fn a_child_that_is_only_named_like_a_witness_is_not_deleted() {
     run(async |env| {
         env.client.multi().create("/box", b"").create("/box/_witness-statement", b"").await.unwrap();
 
-        assert_eq!(update(&env.client, "/box", |_| Change::Delete).await, Err(Error::Server(ErrorCode::NotEmpty)));
+        assert_eq!(
+            update(&env.client, "/box", |_| Change::Delete).await,
+            Err(ErrorKind::Server(ErrorCode::NotEmpty).into())
+        );
     });
 }
 
@@ -65,10 +73,9 @@ fn one_of_several_racing_deletes_wins_at_its_first_attempt() {
         let once = RetryPolicy::default().attempts(1);
         let updates: Vec<_> = clients.iter().map(|client| Update::new(client, "/box").unwrap().retry(once)).collect();
 
-        let outcomes =
-            futures_util::future::join_all(updates.iter().map(|update| update.run(|_| Change::Delete))).await;
+        let results = futures_util::future::join_all(updates.iter().map(|update| update.run(|_| Change::Delete))).await;
 
-        assert_eq!(outcomes.iter().filter(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))).count(), 1);
+        assert_eq!(results.iter().filter(|result| result.is_ok()).count(), 1);
         assert_eq!(env.acls_by_path().len(), 0);
     });
 }
@@ -85,19 +92,19 @@ async fn pin_children(env: &TestEnv, parent: &str) {
 fn the_pin_of_another_client_stops_no_take_ack_or_removal() {
     run(async |env| {
         for queue in [Queue::new(&env.client, "/q").unwrap(), Queue::new(&env.client, "/q").unwrap().exact()] {
-            queue.put(b"item").await.unwrap().into_result().unwrap();
+            queue.put(b"item").await.unwrap();
             pin_children(&env, "/q").await;
             assert!(queue.take().await.unwrap().is_certain());
         }
         let work = WorkQueue::new(&env.client, "/work").unwrap();
-        work.put(b"item").await.unwrap().into_result().unwrap();
+        work.put(b"item").await.unwrap();
         let delivery = work.take().await.unwrap();
         pin_children(&env, "/work/entries").await;
-        delivery.ack().await.unwrap().into_result().unwrap();
+        delivery.ack().await.unwrap();
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap();
-        map.set("key", &"value".into()).await.unwrap().into_result().unwrap();
+        map.set("key", &"value".into()).await.unwrap();
         pin_children(&env, "/map").await;
-        map.remove("key").await.unwrap().into_result().unwrap();
+        assert_eq!(map.remove("key").await, Ok(true));
 
         assert_eq!([env.children("/q"), env.children("/work/entries"), env.children("/map")].concat(), [""; 0]);
     });

@@ -15,7 +15,7 @@ fn a_release_that_exceeds_the_quota_leaves_room_for_a_smaller_one() {
         // The client deletes the incomplete release in the background.
         env.sleep_ms(100).await;
 
-        assert!(releases.publish(&settings("small")).await.unwrap().applied().is_some());
+        releases.publish(&settings("small")).await.unwrap();
     });
 }
 
@@ -23,7 +23,7 @@ fn a_release_that_exceeds_the_quota_leaves_room_for_a_smaller_one() {
 fn an_abandoned_draft_that_fills_the_quota_is_pruned() {
     run(async |env| {
         let releases = ConfigReleases::new(&env.client, "/a", RawSettings).unwrap();
-        let name = releases.publish(&settings("first")).await.unwrap().applied().unwrap();
+        let name = releases.publish(&settings("first")).await.unwrap();
         env.wait_for_retries().await;
         // A draft is an incomplete release, here with an arbitrary number and id as its name. A
         // live publisher would also have an ephemeral marker node, so this draft is abandoned.
@@ -47,9 +47,9 @@ fn an_exact_addition_is_unknown_if_its_reply_is_lost_and_its_marker_is_unreadabl
             _ => None,
         });
 
-        let outcome = number.effect(Effect::ExactlyOnce).add(1).await.unwrap();
+        let added = number.effect(Effect::ExactlyOnce).add(1).await;
 
-        assert_eq!(outcome, Outcome::Unknown);
+        assert_eq!(added, Err(ErrorKind::Lost.into()));
         assert_eq!(env.data("/n"), Some("1".into()));
     });
 }

@@ -6,9 +6,9 @@
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
-    Acl, AuthInfo, Bytes, Error, ErrorCode,
+    Acl, AuthInfo, Bytes, ErrorCode, ErrorKind,
     code::OpCode,
-    recipes::{ConfigReleases, Outcome, RawSettings, Settings, SharedValue, Utf8},
+    recipes::{ConfigReleases, RawSettings, Settings, SharedValue, Utf8},
 };
 
 use crate::support::{
@@ -27,15 +27,13 @@ async fn an_unreadable_value_reports_no_auth() {
     let value = SharedValue::new(&client, "/config/current", Utf8).unwrap();
     let subscriber = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
 
-    let refused = Ok(Err(Error::Server(ErrorCode::NoAuth)));
+    let refused = Ok(Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
     assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
     assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
 
     // Now the pointer is readable, but the release that it names is not.
     let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
-    let Outcome::Applied(name) = releases(&operator).publish(&settings()).await.unwrap() else {
-        panic!("not published")
-    };
+    let name = releases(&operator).publish(&settings()).await.unwrap();
     operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
     let subscriber = releases(&client).follow().unwrap();
     assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
@@ -65,7 +63,7 @@ async fn publishers_that_race_write_a_large_release_once_each() {
         publishers.spawn(async move { releases.publish(&settings()).await });
     }
 
-    assert!(publishers.join_all().await.iter().all(|outcome| matches!(outcome, Ok(Outcome::Applied(_)))));
+    assert!(publishers.join_all().await.iter().all(Result::is_ok));
 
     let parent_stat = cluster.get("/config/releases").unwrap().1;
     assert_eq!(parent_stat.num_children, 10);
@@ -77,18 +75,18 @@ async fn publishers_that_race_write_a_large_release_once_each() {
 async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
     let (_cluster, client, operator) = cluster_and_two_clients().await;
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
-    let Ok(Outcome::Applied(name)) = releases.publish(&settings()).await else { panic!("not published") };
+    let name = releases.publish(&settings()).await.unwrap();
     let setting = format!("/config/releases/{name}/b");
     // The pointer now names an incomplete release, which subscribers reject.
     operator.delete(&setting).await.unwrap();
     let subscriber = releases.follow().unwrap();
-    assert!(subscriber.ready().await.unwrap().rejected().is_some());
+    assert!(matches!(subscriber.ready().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
 
     operator.create(&setting, b"b").await.unwrap();
     // The pointer does not change. Allow ample time for the subscriber to notice the repair.
     sleep(MINUTE).await;
 
-    assert_eq!(subscriber.current().value(), Some(&settings()));
+    assert_eq!(subscriber.current().unwrap().value(), Some(&settings()));
 }
 
 /// Subscribers would reject a release that lacks a setting.
@@ -96,12 +94,12 @@ async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
 async fn a_damaged_release_cannot_be_made_current() {
     let (_cluster, client, operator) = cluster_and_two_clients().await;
     let releases = ConfigReleases::new(&client, "/config", RawSettings).unwrap();
-    let Ok(Outcome::Applied(old)) = releases.publish(&settings()).await else { panic!("not published") };
+    let old = releases.publish(&settings()).await.unwrap();
     // A second release becomes current, so switching to `old` would be a rollback.
-    _ = releases.publish(&settings()).await.unwrap();
+    releases.publish(&settings()).await.unwrap();
     operator.delete(&format!("/config/releases/{old}/b")).await.unwrap();
 
-    assert!(matches!(releases.switch_to(&old).await, Ok(Outcome::NotApplied(_))));
+    assert_eq!(releases.switch_to(&old).await, Err(ErrorKind::Declined.into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -112,5 +110,5 @@ async fn publish_retries_in_a_new_session_after_an_expiry() {
     let releases = ConfigReleases::new(&client, "/", RawSettings).unwrap();
 
     cluster.expire_before(OpCode::Multi);
-    assert!(releases.publish(&settings()).await.unwrap().applied().is_some());
+    releases.publish(&settings()).await.unwrap();
 }

@@ -10,18 +10,18 @@ use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use tokio::{task::JoinHandle, time::sleep};
 use zk_proto::{
-    Client, Error, ErrorCode,
+    Client, Error, ErrorCode, ErrorKind,
     acl::Perms,
     client::Builder,
     code::OpCode,
-    recipes::{AtomicNumber, Counted, Effect, NumberError, NumberLayout, Outcome, Reason, RetryPolicy},
+    recipes::{AtomicNumber, Counted, Effect, NumberLayout, RetryPolicy},
     record::Acl,
 };
 use zk_testing::tokio::Cluster;
 
 use crate::support::cluster::{ROUND_TRIP, cluster_with_latency, node_text};
 
-type AddResult = Result<Outcome<Counted>, NumberError>;
+type AddResult = Result<Counted, Error>;
 
 fn decimal_number(client: &Client, path: &str) -> AtomicNumber {
     AtomicNumber::new(client, path).unwrap().layout(NumberLayout::Decimal)
@@ -45,7 +45,7 @@ async fn add_concurrently(number: &AtomicNumber, [a, b, c]: [i64; 3]) -> [AddRes
 }
 
 fn applied(before: i64, after: i64) -> AddResult {
-    Ok(Outcome::Applied(Counted { before, after }))
+    Ok(Counted { before, after })
 }
 
 /// Returns how often the node's data was set, which is its version.
@@ -116,24 +116,26 @@ async fn only_the_addition_that_is_out_of_range_fails() {
     let (_cluster, client, number) = start_with_number("1").await;
     assert_eq!(
         add_concurrently(&number, [1, i64::MAX, 1]).await,
-        [applied(1, 2), Err(NumberError::Overflow), applied(2, 3)]
+        [applied(1, 2), Err(ErrorKind::Overflow.into()), applied(2, 3)]
     );
 
     // The two large deltas would cancel out, but each alone overflows an `i32`.
     let small = AtomicNumber::new(&client, "/small").unwrap().layout(NumberLayout::CuratorInt);
     let [a, b, c] = add_concurrently(&small, [1, 1 << 40, -(1 << 40)]).await;
-    assert_eq!([a, b, c], [applied(0, 1), Err(NumberError::Overflow), Err(NumberError::Overflow)]);
+    assert_eq!([a, b, c], [applied(0, 1), Err(ErrorKind::Overflow.into()), Err(ErrorKind::Overflow.into())]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn all_callers_learn_of_a_corrupt_node_and_of_a_refusal() {
     let (cluster, client, number) = start_with_number("many").await;
-    assert_eq!(add_concurrently(&number, [1, 2, 3]).await, [(); 3].map(|()| Err(NumberError::Corrupt("many".into()))));
+    for added in add_concurrently(&number, [1, 2, 3]).await {
+        assert!(matches!(added.unwrap_err().kind(), ErrorKind::NotAValue(why) if why.contains("many")));
+    }
 
     client.set_data("/n", b"0").await.unwrap();
     client.set_acl("/n", &[Acl::new(Perms::READ, "world", "anyone")]).await.unwrap();
     for added in add_concurrently(&number, [1, 2, 3]).await {
-        assert!(matches!(added, Err(NumberError::Client(error)) if error.code() == Some(ErrorCode::NoAuth)));
+        assert_eq!(added.unwrap_err().code(), Some(ErrorCode::NoAuth));
     }
     assert_eq!(node_text(&cluster, "/n").unwrap(), "0");
 }
@@ -148,7 +150,7 @@ async fn after_a_lost_reply_the_effect_setting_decides_the_outcome_for_all_calle
         total: i64,
     }
     for Case { effect, expected, total } in [
-        Case { effect: Effect::AtMostOnce, expected: [const { Ok(Outcome::Unknown) }; 3], total: 7 },
+        Case { effect: Effect::AtMostOnce, expected: [(); 3].map(|()| Err(ErrorKind::Lost.into())), total: 7 },
         Case { effect: Effect::ExactlyOnce, expected: [applied(0, 1), applied(1, 3), applied(3, 7)], total: 7 },
         Case { effect: Effect::AtLeastOnce, expected: [applied(7, 8), applied(8, 10), applied(10, 14)], total: 14 },
     ] {
@@ -175,7 +177,7 @@ async fn an_addition_that_comes_after_a_failed_attempt_has_attempts_of_its_own()
 
     // This addition had no part in that attempt, so it must not give up together with `first`.
     assert_eq!(number.add(2).await, applied(50, 52));
-    assert_eq!(first.await.unwrap(), Ok(Outcome::NotApplied(Reason::GaveUp)));
+    assert_eq!(first.await.unwrap(), Err(ErrorKind::GaveUp.into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -189,7 +191,7 @@ async fn additions_with_different_chroots_or_layouts_share_no_write() {
 
     assert_eq!([at_root, in_chroot], [applied(0, 1), applied(0, 2)]);
     // The default layout is binary, and cannot decode the decimal text.
-    assert!(matches!(misread, Err(NumberError::Corrupt(_))), "{misread:?}");
+    assert!(matches!(misread.unwrap_err().kind(), ErrorKind::NotAValue(_)));
     assert_eq!([node_text(&cluster, "/n").unwrap(), node_text(&cluster, "/app/n").unwrap()], ["1", "2"]);
 }
 
@@ -207,7 +209,7 @@ async fn each_addition_has_its_whole_deadline_and_no_more() {
     sleep(Duration::from_millis(1_500)).await;
     cluster.resume();
 
-    assert_eq!(first.await.unwrap(), Ok(Outcome::NotApplied(Reason::GaveUp)));
+    assert_eq!(first.await.unwrap(), Err(ErrorKind::GaveUp.into()));
     assert_eq!(second.await.unwrap(), applied(0, 2));
 }
 
@@ -219,7 +221,7 @@ async fn a_timed_out_addition_does_not_affect_others_in_the_same_write() {
     client.create("/n", b"0").await.unwrap();
     let number = decimal_number(&client, "/n");
     // A request timeout does not keep additions from sharing a write.
-    assert_eq!(add_concurrently(&number, [1, 1, 1]).await.map(|added| added.unwrap().applied().is_some()), [true; 3]);
+    assert_eq!(add_concurrently(&number, [1, 1, 1]).await.map(|added| added.is_ok()), [true; 3]);
     assert_eq!(write_count(&cluster, "/n"), 1);
 
     // Pause the server until 1.5 round trips before `first` times out. That leaves `first` enough
@@ -232,7 +234,7 @@ async fn a_timed_out_addition_does_not_affect_others_in_the_same_write() {
 
     // `first` times out with the write in flight. The write still applies both additions: `first`
     // takes the number from 3 to 4, and `second` from 4 to 14.
-    assert_eq!([first.await.unwrap(), second.await.unwrap()], [Ok(Outcome::Unknown), applied(4, 14)]);
+    assert_eq!([first.await.unwrap(), second.await.unwrap()], [Err(ErrorKind::Lost.into()), applied(4, 14)]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,11 +246,11 @@ async fn closing_the_client_completes_the_write_in_flight_and_refuses_the_next()
     let waiting = spawn_add(&number, 2);
     sleep(ROUND_TRIP / 4).await;
 
-    client.close().await;
+    client.close().await.unwrap();
 
     assert_eq!(written.await.unwrap(), applied(0, 1));
     for refused in [waiting.await.unwrap(), number.add(4).await] {
-        assert!(matches!(refused, Err(NumberError::Client(Error::Ended { .. }))), "{refused:?}");
+        assert!(matches!(refused.unwrap_err().kind(), ErrorKind::Ended { .. }));
     }
     assert_eq!(node_text(&cluster, "/n").unwrap(), "1");
 }

@@ -2,9 +2,9 @@
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
-    Acl, AuthInfo, Error,
+    Acl, AuthInfo, ErrorKind,
     code::OpCode,
-    recipes::{Outcome, RetryPolicy, SharedValue, Transaction, Utf8, transact},
+    recipes::{RetryPolicy, SharedValue, Transaction, Utf8, transact},
     request::Op,
 };
 
@@ -25,7 +25,7 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
     // larger than the request. Followers leave the quorum if a record is above about 2 MiB. So the
     // client refuses one that may exceed twice the default `jute.maxbuffer` of 1,048,575 bytes. Any
     // counts on either side of that limit would do.
-    assert!(matches!(create(10_000).await, Err(Error::TooLarge { limit: 2_097_150, .. })));
+    assert!(matches!(create(10_000).await.unwrap_err().kind(), ErrorKind::TooLarge { limit: 2_097_150, .. }));
     assert_eq!(create(4_000).await.unwrap().len(), 4_000);
 }
 
@@ -59,10 +59,10 @@ async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_rep
         operator.create("/accounts", b"").await.unwrap();
     };
 
-    let (outcome, ()) = tokio::join!(append, create_parent);
+    let (result, ()) = tokio::join!(append, create_parent);
 
     // Without an earlier child list to compare with, the client cannot tell what happened.
-    assert_eq!(outcome, Ok(Outcome::Unknown));
+    assert_eq!(result, Err(ErrorKind::Lost.into()));
     let data = cluster.get("/accounts/a").unwrap().0;
     assert_eq!(data.unwrap(), "+1");
 }
@@ -75,10 +75,10 @@ async fn an_error_of_the_closure_is_not_retried() {
     // The closure's own error is final, even if it looks temporary and a second call would succeed.
     let failed = transact(&client, RetryPolicy::default(), async |_: &mut Transaction| {
         calls += 1;
-        if calls == 1 { Err(Error::SessionChanged) } else { Ok(()) }
+        if calls == 1 { Err(ErrorKind::SessionChanged.into()) } else { Ok(()) }
     });
 
-    assert_eq!(failed.await, Err(Error::SessionChanged));
+    assert_eq!(failed.await, Err(ErrorKind::SessionChanged.into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -94,6 +94,9 @@ async fn a_missing_chroot_is_not_retried() {
     let value = SharedValue::new(&missing_chroot, "/", Utf8).unwrap();
 
     // The timeouts only turn endless retries into a test failure.
-    assert!(matches!(timeout(MINUTE, read).await, Ok(Err(Error::NoChroot(_)))));
-    assert!(matches!(timeout(MINUTE, value.set(&"a".into())).await, Ok(Err(Error::NoChroot(_)))));
+    assert!(matches!(timeout(MINUTE, read).await.unwrap().unwrap_err().kind(), ErrorKind::NoChroot(_)));
+    assert!(matches!(
+        timeout(MINUTE, value.set(&"a".into())).await.unwrap().unwrap_err().kind(),
+        ErrorKind::NoChroot(_)
+    ));
 }

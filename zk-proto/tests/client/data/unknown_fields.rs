@@ -18,7 +18,7 @@ fn updated<T: Serialize + DeserializeOwned + Send + Sync + 'static>(stored: &str
             edit(old.as_mut()?);
             old
         };
-        value.update(change).await.unwrap().into_result().unwrap();
+        value.update(change).await.unwrap();
         env.data("/v").unwrap()
     })
 }
@@ -119,12 +119,12 @@ fn compare_and_set_keeps_unknown_fields_and_set_removes_them() {
         let map = SharedMap::new(&env.client, "/map", Json::<Rate>::new()).unwrap();
 
         let seen = value.caught_up().await.unwrap();
-        value.compare_and_set(&seen, &Rate { rate: 2 }).await.unwrap().into_result().unwrap();
+        value.compare_and_set(&seen, &Rate { rate: 2 }).await.unwrap();
         let seen = map.caught_up().await.unwrap();
-        map.compare_and_set(&seen, "key", &Rate { rate: 3 }).await.unwrap().into_result().unwrap();
+        map.compare_and_set(&seen, "key", &Rate { rate: 3 }).await.unwrap();
         assert_eq!(env.data("/map/key").unwrap(), r#"{"rate":3,"x":1}"#);
 
-        value.set(&Rate { rate: 4 }).await.unwrap().into_result().unwrap();
+        value.set(&Rate { rate: 4 }).await.unwrap();
         assert_eq!(env.data("/map/key").unwrap(), r#"{"rate":4}"#);
     });
 }

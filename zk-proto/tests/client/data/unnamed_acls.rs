@@ -10,7 +10,7 @@ fn logged_in(builder: Builder) -> Builder {
 
 #[track_caller]
 fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, reason: InvalidRequest) {
-    assert_eq!(result.unwrap_err(), Error::Invalid(Box::new(reason)));
+    assert_eq!(result.unwrap_err(), ErrorKind::Invalid(Box::new(reason)).into());
 }
 
 #[test]
@@ -35,11 +35,11 @@ fn a_client_with_credentials_creates_no_node_without_a_named_acl() {
 #[test]
 fn a_client_with_credentials_needs_no_acl_to_use_existing_nodes() {
     run_with(logged_in, async |env| {
-        Queue::new(&env.other_client, "/q").unwrap().put(b"item").await.unwrap().into_result().unwrap();
+        Queue::new(&env.other_client, "/q").unwrap().put(b"item").await.unwrap();
         env.other_client.create("/a", b"").await.unwrap();
 
         ensure_path(&env.client, "/a", None).await.unwrap();
-        update(&env.client, "/a", |_| Change::set("new")).await.unwrap().into_result().unwrap();
+        update(&env.client, "/a", |_| Change::set("new")).await.unwrap();
         let taken = Queue::new(&env.client, "/q").unwrap().take().await.unwrap();
 
         assert_eq!(taken.into_item().data(), "item");
@@ -53,10 +53,10 @@ fn a_protected_work_queue_stays_protected_when_it_drains() {
         async |env| {
             let queue = WorkQueue::new(&env.client, "/q").unwrap();
             for _ in 0..2 {
-                queue.put(b"job").await.unwrap().into_result().unwrap();
+                queue.put(b"job").await.unwrap();
                 let stranger = WorkQueue::new(&env.other_client, "/q").unwrap().put(b"planted").await;
                 assert_eq!(stranger.unwrap_err().code(), Some(ErrorCode::NoAuth));
-                queue.take().await.unwrap().ack().await.unwrap().into_result().unwrap();
+                queue.take().await.unwrap().ack().await.unwrap();
                 // The server deletes the empty containers.
                 env.sleep_ms(130_000).await;
             }
@@ -69,13 +69,13 @@ fn no_recipe_stores_data_in_the_container_of_a_lock() {
     run(async |env| {
         let _guard = Lock::new(&env.other_client, "/a").unwrap().acquire().await.unwrap();
         let client = &env.client;
-        let refused = Error::NotWritable("/a".into());
+        let refused = Error::from(ErrorKind::NotWritable("/a".into()));
 
-        assert_eq!(AtomicNumber::new(client, "/a").unwrap().add(1).await, Err(refused.clone().into()));
+        assert_eq!(AtomicNumber::new(client, "/a").unwrap().add(1).await, Err(refused.clone()));
         assert_eq!(SharedValue::new(client, "/a", Utf8).unwrap().set(&"x".into()).await, Err(refused.clone()));
         let write = async |nodes: &mut Transaction| nodes.write("/a", "x");
         assert_eq!(transact(client, RetryPolicy::default(), write).await, Err(refused.clone()));
-        assert_eq!(client.set_data("/a", b"x").await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(client.set_data("/a", b"x").await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
 
         assert_eq!(refused.code(), Some(ErrorCode::NoAuth));
         assert!(refused.to_string().contains("may belong to a lock or another recipe"), "{refused}");
@@ -87,7 +87,10 @@ fn a_write_to_a_read_only_node_gets_the_servers_error() {
     run(async |env| {
         env.client.create("/a", b"").acl(&Acl::read_only()).await.unwrap();
 
-        assert_eq!(update(&env.client, "/a", |_| Change::set("x")).await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(
+            update(&env.client, "/a", |_| Change::set("x")).await,
+            Err(ErrorKind::Server(ErrorCode::NoAuth).into())
+        );
     });
 }
 
@@ -137,7 +140,7 @@ fn the_acl_of_an_exact_queue_is_enough_for_its_receipts() {
         async |env| {
             let queue = Queue::new(&env.client, "/q").unwrap().exact().acl(&Acl::creator_all());
 
-            queue.put(b"item").await.unwrap().into_result().unwrap();
+            queue.put(b"item").await.unwrap();
 
             assert!(queue.take().await.unwrap().is_certain());
         },
@@ -151,6 +154,6 @@ fn a_kept_node_fails_on_the_container_of_a_lock() {
 
         let kept = KeptNode::new(&env.client, "/a").unwrap().mode(KeptMode::Persistent).data("data").keep();
 
-        assert_eq!(kept.established().await.err(), Some(Error::NotWritable("/a".into())));
+        assert_eq!(kept.established().await.err(), Some(ErrorKind::NotWritable("/a".into()).into()));
     });
 }

@@ -12,7 +12,7 @@ use std::{
 
 use tokio::time::{Instant, sleep, timeout};
 use zk_proto::{
-    Client, Error, ErrorCode,
+    Client, Error, ErrorCode, ErrorKind,
     code::OpCode,
     recipes::WriteBatcher,
     request::{Op, OpResult},
@@ -103,7 +103,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
         }
     }
 
-    assert!(matches!(invalid, Err(Error::Invalid(_))));
+    assert!(matches!(&invalid, Err(error) if matches!(error.kind(), ErrorKind::Invalid(_))));
     assert_eq!(versions, (1..100).rev().collect::<Vec<_>>());
     // The throttled transaction, its resend that fails at `/missing`, and then each write singly.
     assert_eq!(transaction_count(&cluster), 2 + 100);
@@ -119,7 +119,7 @@ async fn writes_whose_reply_is_lost_are_not_sent_again_and_the_others_follow() {
     let writes: Vec<_> = (0..1_002).map(|_| enqueue(&batcher, Op::set_data("/a", b"", None))).collect();
     let mut lost = Vec::new();
     for write in writes {
-        lost.push(write.await == Err(Error::Lost));
+        lost.push(write.await == Err(ErrorKind::Lost.into()));
     }
 
     assert_eq!(lost, [vec![true; 1_000], vec![false; 2]].concat());
@@ -232,10 +232,11 @@ async fn closing_finishes_the_writes_that_have_begun_and_refuses_new_ones() {
     // Closing begins with the call, before the future is polled.
     let closed = client.close();
     let late = batcher.write(Op::create("/a/late", b"")).await;
-    closed.await;
+    closed.await.unwrap();
 
     assert!(begun.await.is_ok());
-    assert!(matches!(late, Err(error @ Error::Ended { .. }) if error.is_certainly_not_applied()));
+    let refused = late.unwrap_err();
+    assert!(matches!(refused.kind(), ErrorKind::Ended { .. }) && refused.is_certainly_not_applied(), "{refused}");
     assert_eq!(cluster.children("/a").unwrap(), ["begun"]);
 }
 

@@ -133,10 +133,13 @@ fn report_after_outage(driven: &mut DrivenClient) -> SessionReport {
 }
 
 fn connect_failure(net: &Network, servers: &str) -> ConnectFailure {
-    match try_connect(net, Builder::new(servers).unwrap().connect_timeout(Duration::from_secs(3))).0 {
-        Err(Error::Connect(failure)) => *failure,
-        other => panic!("{other:?}"),
-    }
+    expect_connect_failure(try_connect(net, Builder::new(servers).unwrap().connect_timeout(Duration::from_secs(3))).0)
+}
+
+fn expect_connect_failure(result: Result<Client, Error>) -> ConnectFailure {
+    let error = result.unwrap_err();
+    let ErrorKind::Connect(failure) = error.kind() else { panic!("{error}") };
+    ConnectFailure::clone(failure)
 }
 
 #[test]
@@ -322,7 +325,7 @@ fn fail_fast_fails_when_each_server_has_failed_once_and_names_each_cause() {
 
     let (result, took) = fail_fast(&net, "h1,h2,h3,unknown", 1);
 
-    let Err(Error::Connect(failure)) = result else { panic!("{result:?}") };
+    let failure = expect_connect_failure(result);
     assert!(failure.servers.iter().all(|(_, cause)| cause.is_some()), "{failure}");
     // The silent server takes the whole link timeout of 1 s. The other three fail at once, and the
     // upper bound leaves no time for a second attempt with the silent one.

@@ -53,7 +53,7 @@ impl DrivenClient {
 
     fn seeded(net: Network, config: Config, seed: u8) -> Self {
         let (client, driver) = Builder::from_config(config).build([seed; 32]);
-        let event_loop: Pin<Box<dyn Future<Output = End>>> = Box::pin(drive(driver, net.clone()));
+        let event_loop: Pin<Box<dyn Future<Output = End>>> = Box::pin(drive(net.lend_clock(driver), net.clone()));
         Self { net, client, event_loop: ManualTask::new(event_loop) }
     }
 
@@ -112,7 +112,7 @@ impl DrivenClient {
 fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Duration) {
     let runtime = ManualRuntime::default();
     let mut connecting = ManualTask::pending(builder.with_runtime(runtime.clone()).connect());
-    let mut event_loop = ManualTask::new(drive(runtime.take_driver(), net.clone()));
+    let mut event_loop = ManualTask::new(drive(net.lend_clock(runtime.take_driver()), net.clone()));
     for step in 0..MAX_STEPS {
         _ = event_loop.poll();
         net.serve();

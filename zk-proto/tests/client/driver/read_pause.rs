@@ -26,7 +26,7 @@ fn pausing(builder: Builder) -> DrivenClient {
     let net = one_host();
     let (client, driver) = builder.build([3; 32]);
     let event_loop: Pin<Box<dyn Future<Output = End>>> =
-        Box::pin(drive_with_read_pause(driver, net.clone(), |_, now| Some(now + TIMER_TICK)));
+        Box::pin(drive_with_read_pause(net.lend_clock(driver), net.clone(), |_, now| Some(now + TIMER_TICK)));
     DrivenClient { net, client, event_loop: ManualTask::new(event_loop) }
 }
 
@@ -172,7 +172,8 @@ fn a_reply_that_arrived_during_a_pause_does_not_time_out() {
     pipeline.advance(TIMER_TICK / 2);
 
     assert!(expect_ready(&mut pipeline.calls[1]).is_ok());
-    assert!(matches!(expect_ready(&mut pipeline.calls[2]), Err(Error::TimedOut { .. })));
+    let error = expect_ready(&mut pipeline.calls[2]).unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
 }
 
 #[test]

@@ -10,7 +10,8 @@ fn an_election_has_one_leader() {
     for layout in [ElectionLayout::Curator, ElectionLayout::CuratorSelector, ElectionLayout::Kazoo] {
         let lead = async |client: &Client| {
             let candidate = LeaderLatch::new(client, "/a").unwrap().layout(layout).campaign();
-            (candidate.gained().await.unwrap(), candidate)
+            _ = candidate.gained().await.unwrap();
+            candidate
         };
         assert_eq!(most_holders(&["/a"], lead), 1, "{layout:?}");
     }
@@ -21,7 +22,7 @@ fn a_leader_stays_and_a_new_candidate_is_refused_until_the_counter_restarts() {
     run_on_keeper(async |env| {
         create_with_numbers_left(&env, "/a", 0).await;
         let leader = LeaderLatch::new(&env.other_client, "/a").unwrap().campaign();
-        leader.gained().await.unwrap();
+        _ = leader.gained().await.unwrap();
 
         let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
 

@@ -13,7 +13,7 @@ use crate::support::{cluster::SECOND, fleet::connect};
 async fn leader_changes(order: [usize; 5]) -> usize {
     let cluster = Cluster::new();
     let campaign = async |name: String| {
-        let candidate = LeaderLatch::new(&connect(&cluster).await, "/leader").unwrap().text(&name).campaign();
+        let candidate = LeaderLatch::new(&connect(&cluster).await, "/leader").unwrap().data(name).campaign();
         sleep(SECOND).await;
         candidate
     };
@@ -23,11 +23,11 @@ async fn leader_changes(order: [usize; 5]) -> usize {
     }
     let observation = LeaderObserver::new(&connect(&cluster).await, "/leader").unwrap().observe();
     sleep(SECOND).await;
-    let mut leaders = BTreeSet::from([observation.leader().unwrap().data]);
+    let mut leaders = BTreeSet::from([observation.leader().unwrap().unwrap().data]);
     for number in order {
         candidates[number] = campaign(format!("new-{number}")).await;
         sleep(SECOND).await;
-        leaders.insert(observation.leader().unwrap().data);
+        leaders.insert(observation.leader().unwrap().unwrap().data);
     }
     leaders.len() - 1
 }

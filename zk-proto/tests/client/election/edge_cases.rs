@@ -1,6 +1,6 @@
 //! A leader that is deposed while it proclaims.
 
-use zk_proto::{Error, ErrorCode, recipes::LeaderLatch};
+use zk_proto::{ErrorCode, ErrorKind, recipes::LeaderLatch};
 
 use crate::support::edge_cases::cluster_and_two_clients;
 
@@ -15,5 +15,5 @@ async fn a_deposed_leader_does_not_proclaim_in_its_successors_node() {
 
     // `proclaim` writes to the leader's node. The path exists, but the client knows that the node
     // of its own term is gone.
-    assert_eq!(candidate.proclaim(&term, b"deposed").await, Err(Error::Server(ErrorCode::NoNode)));
+    assert_eq!(candidate.proclaim(&term, b"deposed").await, Err(ErrorKind::Server(ErrorCode::NoNode).into()));
 }

@@ -13,13 +13,13 @@ async fn a_candidate_that_has_waited_long_takes_over_in_two_round_trips() {
     let campaign =
         async || LeaderLatch::new(&cluster.connect().await.unwrap(), "/election").unwrap().fast_handover().campaign();
     let leader = campaign().await;
-    leader.gained().await.unwrap();
+    _ = leader.gained().await.unwrap();
     let next = campaign().await;
     sleep(Duration::from_secs(60)).await;
 
     let began = Instant::now();
     drop(leader);
-    next.gained().await.unwrap();
+    _ = next.gained().await.unwrap();
 
     assert_eq!(began.elapsed(), ROUND_TRIP * 2);
 }

@@ -13,7 +13,8 @@ fn a_late_proclamation_does_not_replace_the_next_one() {
             let term = leader.gained().await.unwrap();
 
             with_late_write(&env, OpCode::SetData, async {
-                assert_eq!(env.client.timeout(limit, leader.proclaim(&term, b"starting")).await.is_ok(), is_in_time);
+                let timed_out = (!is_in_time).then(|| ErrorKind::TimedOut { sent: Sent::Perhaps }.into());
+                assert_eq!(env.client.timeout(limit, leader.proclaim(&term, b"starting")).await.err(), timed_out);
                 leader.proclaim(&term, b"ready").await.unwrap();
             })
             .await;

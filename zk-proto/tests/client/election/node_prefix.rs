@@ -7,7 +7,7 @@ fn a_candidate_whose_layout_follows_its_prefix_waits_for_a_leader_with_the_prefi
     for layout in [ElectionLayout::Curator, ElectionLayout::CuratorSelector, ElectionLayout::Kazoo] {
         run(async |env| {
             let leader = LeaderLatch::new(&env.other_client, "/a").unwrap().node_prefix("V_").unwrap().campaign();
-            leader.gained().await.unwrap();
+            _ = leader.gained().await.unwrap();
 
             let latch = LeaderLatch::new(&env.client, "/a").unwrap().node_prefix("V_").unwrap().layout(layout);
             let candidate = latch.campaign();

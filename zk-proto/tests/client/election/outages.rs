@@ -4,7 +4,7 @@ use crate::{prelude::*, support::outages::run_until_idle};
 
 async fn elect(env: &TestEnv) -> (Candidate, Term, Candidate) {
     let leader = LeaderLatch::new(&env.client, "/e").unwrap().campaign();
-    let term = leader.gained().await.unwrap();
+    let term = leader.gained().await.unwrap().clone();
     let standby = LeaderLatch::new(&env.other_client, "/e").unwrap().campaign();
     run_until_idle(env).await;
     (leader, term, standby)

@@ -32,13 +32,16 @@ fn a_leader_stops_leading_when_its_reads_stay_throttled() {
 fn a_waiting_candidate_reports_the_failed_login_that_has_ended_its_client() {
     run_with(with_open_nodes, async |env| {
         let leader = LeaderLatch::new(&env.other_client, "/a").unwrap().campaign();
-        leader.gained().await.unwrap();
+        _ = leader.gained().await.unwrap();
         let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         env.wait_for_retries().await;
 
         env.client.add_auth(AuthInfo::new("unknown", &b"secret"[..])).await.unwrap_err();
 
         let error = candidate.gained().await.unwrap_err();
-        assert!(matches!(error, Error::AuthFailed(_) | Error::Ended { end: End::AuthFailed, .. }), "{error:?}");
+        assert!(
+            matches!(error.kind(), ErrorKind::AuthFailed(_) | ErrorKind::Ended { end: End::AuthFailed, .. }),
+            "{error:?}"
+        );
     });
 }

@@ -35,7 +35,7 @@ impl Election {
         let cluster = Cluster::new();
         let client = cluster.connect().await.unwrap();
         let leader = Arc::new(LeaderLatch::new(&client, "/a").unwrap().campaign());
-        let term = leader.gained().await.unwrap();
+        let term = leader.gained().await.unwrap().clone();
         let successor = LeaderLatch::new(&cluster.connect().await.unwrap(), "/a").unwrap().campaign();
         sleep(SECOND).await;
         Self { cluster, client, leader, term, successor }
@@ -166,7 +166,7 @@ async fn a_hung_job_delays_the_successor_by_one_session_timeout() {
         election.leader.withdraw();
         sleep(outage).await;
         election.cluster.refuse_connections(false);
-        election.successor.gained().await.unwrap();
+        _ = election.successor.gained().await.unwrap();
 
         let delay = withdrawn_at.elapsed();
         assert!((SESSION_TIMEOUT..SESSION_TIMEOUT + SECOND).contains(&delay), "{outage:?}: {delay:?}");
@@ -224,7 +224,7 @@ async fn close_waits_for_the_step_even_after_a_withdrawal() {
 
         assert!(!election.has_successor_within(SECOND).await);
         job.finish();
-        timeout(SECOND, closed).await.unwrap();
+        timeout(SECOND, closed).await.unwrap().unwrap();
         assert!(election.has_successor_within(SECOND).await);
     }
 }

@@ -110,7 +110,7 @@ async fn keeps_the_request_timeout(env: TestEnv, recipe: &Watching) {
 
     let shown = catch_up_after_a_write(&env, recipe, &caught_up).await;
 
-    assert!(matches!(shown, Err(Error::TimedOut { .. })), "{shown:?}");
+    assert!(matches!(&shown, Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. })), "{shown:?}");
     assert!(env.now().saturating_since(began) < 2 * SECOND);
     env.clear_fault_filter();
     env.wait_for_retries().await;
@@ -122,7 +122,7 @@ async fn fails_on_a_read_only_server(env: TestEnv, recipe: &Watching) {
 
     let caught_up = (recipe.follow)(&env.client).caught_up.unwrap();
 
-    assert_eq!(caught_up().await, Err(Error::Server(ErrorCode::NotReadOnly)));
+    assert_eq!(caught_up().await, Err(ErrorKind::Server(ErrorCode::NotReadOnly).into()));
 }
 
 async fn fails_without_read_permission(env: TestEnv, recipe: &Watching) {
@@ -133,7 +133,7 @@ async fn fails_without_read_permission(env: TestEnv, recipe: &Watching) {
 
     let caught_up = (recipe.follow)(&env.client).caught_up.unwrap();
 
-    assert_eq!(caught_up().await, Err(Error::Server(ErrorCode::NoAuth)));
+    assert_eq!(caught_up().await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
 }
 
 async fn fails_when_the_client_has_ended(env: TestEnv, recipe: &Watching) {
@@ -143,6 +143,6 @@ async fn fails_when_the_client_has_ended(env: TestEnv, recipe: &Watching) {
 
     env.drop_driver();
 
-    assert!(matches!(waiting.await, Err(Error::Ended { .. })));
-    assert!(matches!(caught_up().await, Err(Error::Ended { .. })));
+    assert!(matches!(waiting.await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. })));
+    assert!(matches!(caught_up().await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. })));
 }

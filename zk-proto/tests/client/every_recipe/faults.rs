@@ -65,7 +65,7 @@ fn paths_written_without_faults(script: impl AsyncFn(&TestEnv)) -> Vec<String> {
         script(&env).await;
         env.wait_for_retries().await;
         let mut written = Vec::new();
-        while let Some(event) = poll_once(watcher.changed()).await {
+        while let Some(event) = poll_once(watcher.recv()).await {
             written.push(event.unwrap().path.to_string());
         }
         written
@@ -323,12 +323,8 @@ enum Applied {
 /// Classifies a result. Panics on an error that no injected fault explains.
 fn check_outcome(env: &TestEnv, result: Fallible) -> Applied {
     let Err(error) = result else { return Applied::Yes };
-    if env.has_lost_connection() {
-        match error.downcast_ref::<Unconfirmed>() {
-            Some(Unconfirmed::Unknown) => return Applied::Unknown,
-            Some(Unconfirmed::NotApplied) => return Applied::No,
-            None => {}
-        }
+    if let Some(Unconfirmed(error)) = error.downcast_ref().filter(|_| env.has_lost_connection()) {
+        return if error.is_certainly_not_applied() { Applied::No } else { Applied::Unknown };
     }
     env.expect_injected_error(&*error);
     Applied::No

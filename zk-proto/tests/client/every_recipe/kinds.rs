@@ -42,13 +42,17 @@ pub(super) struct CountedWrite {
 /// Makes one call each time it is invoked, always on the same recipe handle.
 pub(super) type Calls = Rc<dyn Fn() -> LocalFuture<'static, Fallible>>;
 
-/// The error with which a call reports an outcome other than "applied".
+/// Marks an error that a write may return after a lost connection.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Unconfirmed {
-    #[error("the outcome is unknown")]
-    Unknown,
-    #[error("the write was not applied")]
-    NotApplied,
+#[error(transparent)]
+pub(super) struct Unconfirmed(pub(super) Error);
+
+/// Lets a script continue after a write whose outcome is unknown.
+pub(super) fn ignore_lost<T>(result: Result<T, Error>) -> Fallible {
+    match result {
+        Err(error) if *error.kind() != ErrorKind::Lost => Err(error.into()),
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// A recipe, such as a barrier, whose `wait` blocks until another client calls `unblock`.
@@ -231,13 +235,18 @@ pub(super) struct Watching {
 pub(super) enum ViewState {
     /// The text, if there is one.
     Fresh(Option<String>),
-    /// The view is stale, or has found invalid data.
+    /// The view has not loaded, is stale, or has found invalid data.
     Unreliable,
 }
 
 impl ViewState {
     pub(super) fn text(text: &str) -> Self {
         Self::Fresh(Some(text.into()))
+    }
+
+    /// As `new`, for an entry that may be unreadable.
+    pub(super) fn of_entry(is_stale: bool, entry: Result<Option<impl AsRef<[u8]>>, Error>) -> Self {
+        entry.map_or(Self::Unreliable, |text| Self::new(is_stale, text))
     }
 
     pub(super) fn new(is_unreliable: bool, text: Option<impl AsRef<[u8]>>) -> Self {

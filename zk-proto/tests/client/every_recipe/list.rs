@@ -12,7 +12,7 @@ use super::{
     constructors::{
         calls, counted, counted_exactly, exclusive, held_until_expiry, waiting, watching, with_one_item, with_rival,
     },
-    kinds::{Calls, Fallible, Keeper, Recipe, Unconfirmed, View, ViewState},
+    kinds::{Calls, Fallible, Keeper, Recipe, Unconfirmed, View, ViewState, ignore_lost},
     view_macros::{EventReader, view_from_events, view_from_snapshots},
 };
 use crate::{prelude::*, support::recipes::settings};
@@ -97,7 +97,7 @@ recipes! {
         async |client| {
             let queue = IdQueue::new(&client, "/a")?;
             if queue.is_empty().await? {
-                _ = queue.put("id", b"item").await?;
+                queue.put("id", b"item").await?;
             }
             Ok(())
         },
@@ -109,7 +109,7 @@ fn work_queue_with(configure: fn(WorkQueue) -> WorkQueue) -> Recipe {
     let prepare = async move |client: Client| {
         let queue = configure(WorkQueue::new(&client, "/a")?);
         if queue.is_empty().await? {
-            _ = queue.put(b"item").await?;
+            queue.put(b"item").await?;
         }
         Ok(())
     };
@@ -123,7 +123,7 @@ async fn write_lock(client: Client) -> Fallible<WriteGuard> {
 /// Returns the candidate too, because dropping it ends the term.
 async fn become_leader(latch: LeaderLatch) -> Fallible<(Candidate, Term)> {
     let candidate = latch.campaign();
-    let term = candidate.gained().await?;
+    let term = candidate.gained().await?.clone();
     Ok((candidate, term))
 }
 
@@ -142,7 +142,7 @@ recipes! {
         let cache = ChildrenCache::new(client, "/a").unwrap();
         view_from_snapshots!(cache, {
             snapshot_method: snapshot,
-            state: |view| ViewState::new(view.is_stale(), view.get("b").map(|node| &node.data)),
+            state: |view| ViewState::of_entry(view.is_stale(), view.get("b").map(data_of)),
             also_ends: synced,
         })
     });
@@ -160,7 +160,7 @@ recipes! {
     shared_map: watching_data("/a/b", |client| {
         view_from_snapshots!(SharedMap::new(client, "/a", Utf8).unwrap(), {
             snapshot_method: current,
-            state: |view| ViewState::new(view.is_stale(), view.get("b")),
+            state: |view| ViewState::of_entry(view.is_stale(), view.get("b")),
             also_ends: ready,
         })
     });
@@ -168,7 +168,7 @@ recipes! {
         let members = Group::new(client, "/a").unwrap().members().unwrap();
         view_from_snapshots!(members, {
             snapshot_method: snapshot,
-            state: |view| ViewState::new(view.is_stale(), view.iter().next().map(|member| &member.payload)),
+            state: |view| ViewState::of_entry(view.is_stale(), view.iter().next().map(Member::payload).transpose()),
             also_ends: synced,
         })
     });
@@ -176,7 +176,10 @@ recipes! {
         let directory = Discovery::new(client, "/a").unwrap().directory("db").unwrap();
         view_from_snapshots!(directory, {
             snapshot_method: snapshot,
-            state: |view| ViewState::new(view.is_stale(), view.iter().find_map(|instance| instance.address.as_ref())),
+            state: |view| {
+                let address = view.iter().next().map(|instance| Ok(instance?.address.clone().unwrap()));
+                ViewState::of_entry(view.is_stale(), address.transpose())
+            },
             also_ends: synced,
         })
     });
@@ -185,13 +188,14 @@ recipes! {
         let provider = directory.provider(Strategy::Random);
         view_from_snapshots!(directory, {
             snapshot_method: snapshot,
-            state: |view| ViewState::new(view.is_stale(), provider.pick().and_then(|picked| picked.address.clone())),
+            state: |view| ViewState::of_entry(view.is_stale(), pick_address(&provider)),
+            also_ends: synced,
         })
     });
     followed_release: watching(
         async |client, text| {
             let releases = ConfigReleases::new(&client, "/a", RawSettings).unwrap();
-            releases.publish(&settings(text)).await.unwrap().applied().unwrap();
+            releases.publish(&settings(text)).await.unwrap();
         },
         |client| {
             let release = ConfigReleases::new(client, "/a", RawSettings).unwrap().follow().unwrap();
@@ -223,7 +227,7 @@ recipes! {
         Group::new(client, "/a").unwrap().members().unwrap(),
         |event, text, is_stale| match event {
             GroupEvent::Joined(member) | GroupEvent::Updated(member) | GroupEvent::Rejoined(member) => {
-                *text = Some(member.payload);
+                *text = member.payload().ok().cloned();
             }
             GroupEvent::Left(_) => *text = None,
             GroupEvent::Synced => *is_stale = false,
@@ -241,17 +245,28 @@ fn watching_data(path: &'static str, follow: fn(&Client) -> View) -> Recipe {
 }
 
 async fn create_or_set(client: &Client, path: &str, data: Vec<u8>) {
-    update(client, path, |_| Change::set(data.clone())).await.unwrap().applied().unwrap();
+    update(client, path, |_| Change::set(data.clone())).await.unwrap();
 }
 
 async fn register(client: Client, address: &'static str) {
     create_or_set(&client, "/a/db/one", ServiceInstance::new("db", "one").address(address).to_json()).await;
 }
 
+fn pick_address(provider: &ServiceProvider) -> Result<Option<String>, Error> {
+    match provider.pick() {
+        Err(error) if *error.kind() == ErrorKind::NoInstance => Ok(None),
+        picked => Ok(picked?.address.clone()),
+    }
+}
+
+fn data_of(node: Option<&Arc<CachedNode>>) -> Option<&Bytes> {
+    node.map(|node| &node.data)
+}
+
 fn tree_view(cache: TreeCache) -> View {
     view_from_snapshots!(cache, {
         snapshot_method: snapshot,
-        state: |view| ViewState::new(view.is_stale(), view.get("/a/b").map(|node| &node.data)),
+        state: |view| ViewState::of_entry(view.is_stale(), view.get("/a/b").map(data_of)),
         also_ends: synced,
     })
 }
@@ -261,8 +276,7 @@ fn leader_view(client: &Client) -> View {
     let for_waiter = observation.clone();
     let current_state = move || {
         let observed = observation.now();
-        let is_unreliable = !matches!(observed, Observed::Nobody | Observed::Leader(_));
-        ViewState::new(is_unreliable, observed.leader().map(|leader| &leader.data))
+        ViewState::of_entry(false, observed.leader().map(|leader| leader.map(|leader| &leader.data)))
     };
     let wait_for_end = move || {
         let observation = for_waiter.clone();
@@ -357,8 +371,8 @@ recipes! {
     priority_queue: waiting_for_item!(|client| PriorityQueue::new(&client, "/a")?, 1);
     delay_queue: waiting_for_item!(|client| DelayQueue::new(&client, "/a", clock)?, clock());
     full_queue: waiting(
-        async |client| discard_value(Queue::new(&client, "/a")?.put(b"first").await),
-        async |client| discard_value(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
+        async |client| ignore_lost(Queue::new(&client, "/a")?.put(b"first").await),
+        async |client| ignore_lost(Queue::new(&client, "/a")?.limit(1, WhenFull::Wait).put(b"second").await),
         async |client| discard_value(Queue::new(&client, "/a")?.try_take().await),
     );
 }
@@ -391,7 +405,7 @@ recipes! {
 }
 
 fn calls_that_add(client: &Client, effect: Effect) -> Calls {
-    calls(AtomicNumber::new(client, "/a").unwrap().effect(effect), async |number| require_applied(number.add(1).await?))
+    calls(AtomicNumber::new(client, "/a").unwrap().effect(effect), async |number| mark_unconfirmed(number.add(1).await))
 }
 
 /// Appends the low byte of the session id, because `unique_writes` requires that clients write
@@ -403,7 +417,7 @@ fn calls_that_append(update: Update) -> Calls {
             let old_data = found.map_or(&[][..], |found| &found.data);
             Change::set([old_data, &[session_byte]].concat())
         };
-        require_applied(update.run(append).await?)
+        mark_unconfirmed(update.run(append).await)
     })
 }
 
@@ -413,15 +427,12 @@ fn transactions_that_append(client: &Client) -> Calls {
             let data = nodes.read("/a").await?.unwrap_or_default();
             nodes.write("/a", [&data[..], b"x"].concat())
         };
-        require_applied(transact(client, RetryPolicy::default(), append).await?)
+        mark_unconfirmed(transact(client, RetryPolicy::default(), append).await)
     })
 }
 
 fn calls_that_put(queue: Queue) -> Calls {
-    calls(
-        queue,
-        async |queue| if queue.put(b"item").await? == Put::Done { Ok(()) } else { Err(Unconfirmed::Unknown.into()) },
-    )
+    calls(queue, async |queue| mark_unconfirmed(queue.put(b"item").await))
 }
 
 /// Returns the low byte of the big-endian `i64` at `/a`.
@@ -444,10 +455,10 @@ recipes! {
     id_allocator: Recipe::OneShot(increasing_id_calls);
     releases: Recipe::OneShot(|client| {
         let releases = ConfigReleases::new(client, "/a", RawSettings).unwrap();
-        calls(releases, async |releases| require_applied(releases.publish(&settings("text")).await?))
+        calls(releases, async |releases| mark_unconfirmed(releases.publish(&settings("text")).await))
     });
     time_lease: Recipe::OneShot(|client| calls(TimeLease::new(client, "/a", "us", clock).unwrap(), async |lease| {
-        discard_value(lease.try_obtain(Duration::from_secs(1)).await)
+        discard_value(lease.obtain_now(Duration::from_secs(1)).or_none().await)
     }));
     multi_time_lease: Recipe::OneShot(|client| {
         let leases = MultiTimeLease::new(client, "/a", 1, "us", clock).unwrap();
@@ -456,14 +467,15 @@ recipes! {
     queue_with_a_kept_list: Recipe::OneShot(|client| {
         calls(Queue::new(client, "/a").unwrap().keep_list_above(0), async |queue| {
             // Put more than is taken, so that the cached child list never runs empty.
-            _ = (queue.put(b"one").await?, queue.put(b"two").await?);
+            ignore_lost(queue.put(b"one").await)?;
+            ignore_lost(queue.put(b"two").await)?;
             discard_value(queue.take().await)
         })
     });
     write_batcher: Recipe::OneShot(|client| calls((WriteBatcher::new(client), Cell::new(0)), async |(batcher, count)| {
         let number = count.get();
         count.set(number + 1);
-        require_written(batcher.write(Op::create(format!("/a{number}"), b"")).await)
+        mark_unconfirmed(batcher.write(Op::create(format!("/a{number}"), b"")).await)
     }));
     protected_create: Recipe::OneShot(|client| calls(client.clone(), create_protected_and_delete));
     trees: Recipe::OneShot(|client| calls(client.clone(), rebuild_and_walk_tree));
@@ -482,14 +494,14 @@ fn increasing_id_calls(client: &Client) -> Calls {
         }
         // Some tests restore a backup or delete the counter. The allocator must then fail rather
         // than repeat an id, so this error is the correct result.
-        Err(NumberError::WentBack { .. }) => Ok(()),
+        Err(error) if matches!(error.kind(), ErrorKind::WentBack { .. }) => Ok(()),
         Err(error) => Err(error.into()),
     })
 }
 
 async fn create_protected_and_delete(client: &Client) -> Fallible {
     let path = match client.create("/a/n-", b"").ephemeral().sequential().parents().protected().await {
-        Err(Error::Lost) => return Err(Unconfirmed::Unknown.into()),
+        Err(error) if *error.kind() == ErrorKind::Lost => return Err(Unconfirmed(error).into()),
         created => created?.0,
     };
     // No recipe cleans up this node, so retry if an injected fault refuses the deletion.
@@ -503,7 +515,7 @@ async fn rebuild_and_walk_tree(client: &Client) -> Fallible {
     ensure_path(client, "/a/c", None).await?;
     delete_recursive(client, "/a").await?;
     ensure_path(client, "/a", None).await?;
-    require_written(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
+    mark_unconfirmed(BulkWrites::new(client, [Op::create("/a/b", b"")]).next().await.unwrap().result)?;
     let mut walk = TreeWalk::new(client, "/a")?;
     let mut count = 0;
     while let Some(walked) = walk.next().await {
@@ -515,22 +527,17 @@ async fn rebuild_and_walk_tree(client: &Client) -> Fallible {
     Ok(())
 }
 
-/// Converts the result of a write that reports an unknown outcome as [`Error::Lost`].
-fn require_written<T>(result: Result<T, Error>) -> Fallible {
-    if matches!(result, Err(Error::Lost)) { Err(Unconfirmed::Unknown.into()) } else { discard_value(result) }
-}
-
 // Helpers that several kinds of recipe share.
 
 fn discard_value<T>(result: Result<T, Error>) -> Fallible {
     Ok(result.map(drop)?)
 }
 
-fn require_applied<T>(outcome: Outcome<T>) -> Fallible {
-    match outcome {
-        Outcome::Applied(_) => Ok(()),
-        Outcome::NotApplied(_) => Err(Unconfirmed::NotApplied.into()),
-        Outcome::Unknown => Err(Unconfirmed::Unknown.into()),
+/// Marks the errors with which a write can end after a lost connection.
+fn mark_unconfirmed<T>(result: Result<T, Error>) -> Fallible {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::Lost | ErrorKind::GaveUp) => Err(Unconfirmed(error).into()),
+        result => discard_value(result),
     }
 }
 

@@ -197,7 +197,7 @@ async fn cause_loss(env: &TestEnv, cause: Cause, node: &str) {
             // The client learns of the expiry only when it has reconnected.
             env.sleep_ms(1_000).await;
         }
-        Cause::Closed => env.client.close().await,
+        Cause::Closed => env.client.close().await.unwrap(),
     }
     if cause.node_survives() {
         wait_until_session_may_have_expired(env).await;

@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use zk_proto::Error;
 
 use super::kinds::ViewState;
 
@@ -16,21 +17,21 @@ use super::kinds::ViewState;
 /// view_from_snapshots!(value, {
 ///     snapshot_method: current,
 ///     state: |snapshot| ViewState::new(snapshot.is_stale(), snapshot.value()),
-///     also_ends: ready, // optional: `value.ready()` must also return when the client ends
+///     also_ends: ready, // `value.ready()` must also return when the client ends
 /// })
 /// ```
 macro_rules! view_from_snapshots {
     ($handle:expr, {
         snapshot_method: $current:ident,
         state: |$snapshot:ident| $state:expr,
-        $(also_ends: $other_wait:ident,)?
+        also_ends: $other_wait:ident,
     }) => {{
         let handle = Rc::new($handle);
         let for_waiter = handle.clone();
         let state_of = super::view_macros::for_type_of(&handle.$current(), move |$snapshot| $state);
         let for_catch_up = (handle.clone(), state_of.clone());
         View {
-            state: Box::new(move || state_of(handle.$current())),
+            state: Box::new(move || handle.$current().map_or(ViewState::Unreliable, &*state_of)),
             caught_up: Some(Box::new(move || {
                 let (handle, state_of) = for_catch_up.clone();
                 Box::pin(async move { Ok(state_of(handle.caught_up().await?)) })
@@ -38,8 +39,11 @@ macro_rules! view_from_snapshots {
             wait_for_end: Box::new(move || {
                 let handle = for_waiter.clone();
                 Box::pin(async move {
-                    $(_ = handle.$other_wait().await;)?
-                    let mut known = handle.$current();
+                    _ = handle.$other_wait().await;
+                    let mut known = match handle.$current() {
+                        Ok(view) => view,
+                        Err(error) => return assert_ne!(*error.kind(), ErrorKind::NotLoaded, "the client has ended"),
+                    };
                     while let Ok(newer) = handle.changed(&known).await {
                         known = newer;
                     }
@@ -50,25 +54,25 @@ macro_rules! view_from_snapshots {
 }
 
 /// Lets the compiler infer the parameter type of `state_of`.
-pub(super) fn for_type_of<V>(_snapshot: &V, state_of: impl Fn(V) -> ViewState + 'static) -> Rc<dyn Fn(V) -> ViewState> {
+pub(super) fn for_type_of<V>(
+    _snapshot: &Result<V, Error>,
+    state_of: impl Fn(V) -> ViewState + 'static,
+) -> Rc<dyn Fn(V) -> ViewState> {
     Rc::new(state_of)
 }
 
 /// An event stream, and the state that its events have produced so far.
-pub(super) struct EventReader<Events, Handle> {
+pub(super) struct EventReader<Events> {
     pub(super) events: Events,
     pub(super) text: Option<Bytes>,
     pub(super) is_stale: bool,
-    /// Keeps the recipe running.
-    pub(super) _handle: Handle,
 }
 
 /// Makes a `View` from a handle's event stream. The closure applies an event to the observed text
 /// and to the stale flag, which it gets as `&mut`.
 macro_rules! view_from_events {
     ($handle:expr, |$event:ident, $text:ident, $is_stale:ident| $apply:expr) => {{
-        let handle = $handle;
-        let reader = EventReader { events: handle.events(), text: None, is_stale: true, _handle: handle };
+        let reader = EventReader { events: $handle.events(), text: None, is_stale: true };
         let reader = Rc::new(Mutex::new(reader));
         let for_waiter = reader.clone();
         let apply = |$event, $text: &mut Option<Bytes>, $is_stale: &mut bool| $apply;
@@ -76,7 +80,7 @@ macro_rules! view_from_events {
             caught_up: None,
             state: Box::new(move || {
                 let mut reader = reader.try_lock().expect("no `wait_for_end` is running");
-                let EventReader { events, text, is_stale, .. } = &mut *reader;
+                let EventReader { events, text, is_stale } = &mut *reader;
                 // Apply events until the stream is pending (`None`) or has ended (`Some(None)`).
                 while let Some(Some(event)) = smol::future::block_on(poll_once(events.next())) {
                     apply(event, text, is_stale);
@@ -86,7 +90,7 @@ macro_rules! view_from_events {
             wait_for_end: Box::new(move || {
                 let reader = for_waiter.clone();
                 Box::pin(async move {
-                    let EventReader { events, text, is_stale, .. } = &mut *reader.lock().await;
+                    let EventReader { events, text, is_stale } = &mut *reader.lock().await;
                     while let Some(event) = events.next().await {
                         apply(event, text, is_stale);
                     }

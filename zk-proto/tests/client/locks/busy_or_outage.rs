@@ -4,19 +4,15 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use zk_proto::{
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     recipes::*,
 };
 use zk_testing::tokio::{Cluster, Explorer};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-async fn error_of<T, E: Into<SemaphoreError>>(call: impl IntoFuture<Output = Result<T, E>>) -> Error {
-    match call.await.map_err(Into::into) {
-        Err(SemaphoreError::Client(error)) => error,
-        Err(other) => panic!("{other}"),
-        Ok(_) => panic!("the call has succeeded"),
-    }
+async fn error_of<T>(call: AcquireCall<'_, T>) -> Error {
+    call.await.err().expect("the call must fail")
 }
 
 /// Runs each call that has a time limit, and returns the errors.
@@ -64,7 +60,7 @@ async fn a_call_times_out_if_no_server_answers() {
 
         let errors = errors_within(&client, 5 * SECOND).await;
 
-        assert!(errors.iter().all(|error| matches!(error, Error::TimedOut { .. })), "{errors:?}");
+        assert!(errors.iter().all(|error| matches!(error.kind(), ErrorKind::TimedOut { .. })), "{errors:?}");
         assert!(errors.iter().all(Error::is_transient));
     }
 }
@@ -83,7 +79,7 @@ async fn a_call_that_has_seen_a_contender_is_not_acquired_despite_a_short_outage
 
     let (errors, ()) = tokio::join!(errors_within(&client, 5 * SECOND), outage_at_the_limit);
 
-    assert!(errors.iter().all(|error| matches!(error, Error::NotAcquired { .. })), "{errors:?}");
+    assert!(errors.iter().all(|error| matches!(error.kind(), ErrorKind::NotAcquired { .. })), "{errors:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,15 +94,16 @@ async fn a_call_times_out_if_the_contender_may_have_expired_since() {
 
     let (errors, ()) = tokio::join!(errors_within(&client, 120 * SECOND), outage);
 
-    assert!(errors.iter().all(|error| matches!(error, Error::TimedOut { .. })), "{errors:?}");
+    assert!(errors.iter().all(|error| matches!(error.kind(), ErrorKind::TimedOut { .. })), "{errors:?}");
 }
 
 #[test]
 fn no_fault_makes_a_free_lock_look_busy() {
     Explorer::new().allow_differences().run(|cluster: Cluster| async move {
         let client = cluster.connect().await?;
-        let acquired = Lock::new(&client, "/lock")?.acquire_within(SECOND).await;
-        assert!(matches!(acquired, Ok(_) | Err(Error::TimedOut { .. })), "{acquired:?}");
+        if let Err(error) = Lock::new(&client, "/lock")?.acquire_within(SECOND).await {
+            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+        }
         Ok::<_, Error>(())
     });
 }

@@ -9,7 +9,7 @@ use std::{
 
 use tokio::time::{sleep, timeout};
 use zk_blocking::Wait;
-use zk_proto::{client::Client, recipes::*};
+use zk_proto::{Client, ErrorKind, recipes::*};
 use zk_testing::tokio::Cluster;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -65,7 +65,7 @@ async fn the_node_of_each_guard_stays_until_its_step_ends() {
             "lease" => start_work!(Semaphore::new(&client, "/a", 1).unwrap().acquire().await.unwrap()),
             _ => {
                 let queue = WorkQueue::new(&client, "/a").unwrap();
-                queue.put(b"item").await.unwrap().into_result().unwrap();
+                queue.put(b"item").await.unwrap();
                 start_work!(queue.take().await.unwrap())
             }
         };
@@ -75,7 +75,7 @@ async fn the_node_of_each_guard_stays_until_its_step_ends() {
 
         assert!(has_ephemerals(&cluster), "{recipe}");
         work.finish();
-        timeout(SECOND, closed).await.unwrap();
+        timeout(SECOND, closed).await.unwrap().unwrap();
         assert!(!has_ephemerals(&cluster), "{recipe}");
     }
 }
@@ -86,8 +86,9 @@ async fn a_step_that_outlasts_the_close_timeout_leaves_the_session_to_expire() {
     let client = cluster.connect().await.unwrap();
     let work = Work::under_lock(&client).await;
 
-    timeout(SESSION_TIMEOUT, client.close()).await.unwrap();
+    let closed = timeout(SESSION_TIMEOUT, client.close()).await.unwrap();
 
+    assert_eq!(closed, Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
     sleep(SESSION_TIMEOUT - SECOND).await;
     assert!(has_ephemerals(&cluster));
     sleep(SESSION_TIMEOUT).await;
@@ -104,7 +105,8 @@ async fn work_that_waits_at_an_await_does_not_delay_the_close() {
     let (ended, closed) =
         tokio::join!(biased; guard.run(pending::<()>()), async { timeout(SECOND, client.close()).await });
 
-    assert!(ended.is_err() && closed.is_ok());
+    assert!(ended.is_err());
+    assert_eq!(closed, Ok(Ok(())));
     assert!(!has_ephemerals(&cluster));
 }
 

@@ -41,7 +41,7 @@ async fn a_killed_waiter_idles_a_semaphore_until_its_session_expires_and_a_close
         let idle = semaphore_idle_time(timeout, async |client| crash(client)).await;
         assert!(idle.abs_diff(timeout) < SECOND, "{idle:?}");
     }
-    assert!(semaphore_idle_time(SESSION_TIMEOUT, async |client| client.close().await).await < SECOND);
+    assert!(semaphore_idle_time(SESSION_TIMEOUT, async |client| client.close().await.unwrap()).await < SECOND);
 }
 
 /// Starts a process that enters a barrier for three, and stays inside.

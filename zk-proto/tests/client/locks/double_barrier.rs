@@ -17,7 +17,7 @@ fn barrier(client: &Client, members: usize, layout: DoubleBarrierLayout) -> Doub
 
 /// Polls `future` for a second, and returns whether it is still pending.
 async fn is_waiting(env: &TestEnv, future: impl Future) -> bool {
-    env.other_client.timeout(SECOND, future).await.is_err()
+    env.timeout_ms(1_000, future).await.is_none()
 }
 
 /// Acts as a kazoo member that arrives last, and begins to leave before any other member can read.
@@ -150,7 +150,7 @@ fn a_member_misses_the_round_when_curator_leaves_early() {
         env.other_client.multi().create(member, b"").create(READY, b"").await.unwrap();
         env.other_client.multi().delete(member, None).delete(READY, None).await.unwrap();
 
-        assert!(env.other_client.timeout(600 * SECOND, paused).await.is_err());
+        assert!(env.timeout_ms(600_000, paused).await.is_none());
     });
 }
 
@@ -211,7 +211,7 @@ async fn hangs_after_a_late_close(env: &TestEnv, before_round: impl AsyncFn()) -
     let mut leaving = pin!(zip(second.unwrap().leave(), third.unwrap().leave()));
     assert!(is_waiting(env, &mut leaving).await);
 
-    env.other_client.timeout(600 * SECOND, zip(paused, leaving)).await.is_err()
+    env.timeout_ms(600_000, zip(paused, leaving)).await.is_none()
 }
 
 /// The new container repeats the versions of the old one, so the late write passes its check.

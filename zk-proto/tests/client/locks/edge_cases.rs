@@ -31,7 +31,7 @@ async fn lock_and_leadership_are_presumed_lost_if_only_old_requests_are_answered
     let (cluster, client, _) = cluster_and_two_clients().await;
     let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
-    candidate.gained().await.unwrap();
+    _ = candidate.gained().await.unwrap();
 
     let mut replies = Vec::new();
     // The reply delay grows by 0.2 s per step to 12 s, which exceeds the session timeout. Replies
@@ -52,7 +52,7 @@ async fn lock_and_leadership_are_presumed_lost_if_only_old_requests_are_answered
 
     // The session has survived. Unlike a lock holder, a leader recovers from a presumed loss.
     cluster.delay_replies(Duration::ZERO);
-    timeout(MINUTE, candidate.gained()).await.unwrap().unwrap();
+    _ = timeout(MINUTE, candidate.gained()).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::{any::Any, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use zk_proto::{
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     recipes::*,
 };
 use zk_testing::tokio::{Cluster, Explorer};
@@ -41,7 +41,7 @@ async fn hold(client: &Client, recipe: Recipe) -> Result<Box<dyn Any + Send>, Er
         Recipe::Writer => Box::new(RwLock::new(client, PATH)?.write().await?),
         Recipe::Leader => {
             let candidate = LeaderLatch::new(client, PATH)?.campaign();
-            candidate.gained().await?;
+            _ = candidate.gained().await?;
             Box::new(candidate)
         }
         Recipe::Semaphore => Box::new(Semaphore::new(client, PATH, 1).unwrap().acquire().await.unwrap()),
@@ -49,7 +49,8 @@ async fn hold(client: &Client, recipe: Recipe) -> Result<Box<dyn Any + Send>, Er
 }
 
 fn is_foreign<T>(result: &Result<T, Error>) -> bool {
-    matches!(result, Err(Error::ForeignContender { node, .. }) if node.starts_with(PATH))
+    let kind = result.as_ref().err().map(Error::kind);
+    matches!(kind, Some(ErrorKind::ForeignContender { node, .. }) if node.starts_with(PATH))
 }
 
 #[tokio::test(start_paused = true)]

@@ -64,7 +64,7 @@ fn with_each_guard(script: impl AsyncFn(&TestEnv, Guard)) {
                 Kind::Lease => Guard::Lease(Semaphore::new(client, "/l", 1).unwrap().acquire().await.unwrap()),
                 Kind::Delivery => {
                     let queue = WorkQueue::new(client, "/q").unwrap();
-                    assert_eq!(queue.put(b"job").await, Ok(Put::Done));
+                    assert_eq!(queue.put(b"job").await, Ok(()));
                     Guard::Delivery(queue.take().await.unwrap())
                 }
             };
@@ -211,7 +211,7 @@ fn a_transaction_of_an_expired_session_yields_once_before_it_fails() {
         let mut write = Box::pin(guard.write());
 
         assert_eq!(poll_once(&mut write).await, None);
-        assert_eq!(poll_once(&mut write).await, Some(Err(Error::SessionChanged)));
+        assert_eq!(poll_once(&mut write).await, Some(Err(ErrorKind::SessionChanged.into())));
     });
 }
 

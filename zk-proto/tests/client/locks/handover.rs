@@ -19,7 +19,7 @@ use tokio::{
     time::{Instant, sleep},
 };
 use zk_proto::{
-    Client, Error,
+    Client, Error, ErrorKind,
     acl::Perms,
     recipes::{Lock, LockGuard, LockStatus, Loss, revoke},
     record::Acl,
@@ -109,7 +109,7 @@ async fn the_next_holder_reads_its_node_again_after_a_reconnect() {
     // Wait until the client notices the cut. The stream first yields the state before the cut.
     _ = (states.next().await, states.next().await);
     // Returns once the client has reconnected.
-    waiter.client.sync("/").resend().await.unwrap();
+    waiter.client.sync("/").await.unwrap();
     // Rule out the age of the earlier read, so that only the reconnect can cause another one.
     assert!(began.elapsed() < ROUND_TRIP * 15, "the read must still be recent");
 
@@ -196,9 +196,10 @@ async fn closing_a_session_shared_with_the_holder_fails_the_waiter() {
     let (cluster, client, _guard) = held_lock().await;
     let waiter = Waiter::join_with(&cluster, client.clone()).await;
 
-    client.close().await;
+    client.close().await.unwrap();
 
-    assert!(matches!(waiter.acquiring.await.unwrap(), Err(Error::Ended { .. } | Error::SessionChanged)));
+    let error = waiter.acquiring.await.unwrap().unwrap_err();
+    assert!(matches!(error.kind(), ErrorKind::Ended { .. } | ErrorKind::SessionChanged), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

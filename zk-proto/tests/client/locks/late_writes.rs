@@ -40,7 +40,7 @@ fn a_late_transaction_does_not_overwrite_the_next_holder_of_that_name() {
         let held = prefixed_lock(&env.client).acquire().await.unwrap();
 
         let _next = with_late_write(&env, OpCode::Multi, async {
-            assert_eq!(held.transaction().set_data("/x", b"first", None).await, Err(Error::Lost));
+            assert_eq!(held.transaction().set_data("/x", b"first", None).await, Err(ErrorKind::Lost.into()));
             let next = hand_over(&env, held).await;
             next.transaction().set_data("/x", b"next", None).await.unwrap();
             next
@@ -108,7 +108,7 @@ fn a_stall_after_a_resent_create_starts_no_search_for_a_duplicate() {
         env.disconnect_at_next(OpCode::Create2, Lost::Request);
         let held = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
         env.disconnect_at_next(OpCode::SetData, Lost::RequestHeldByStall);
-        assert_eq!(env.client.set_data("/", b"").await, Err(Error::Lost));
+        assert_eq!(env.client.set_data("/", b"").await, Err(ErrorKind::Lost.into()));
         env.wait_for_retries().await;
 
         held.release().await.unwrap();

@@ -24,7 +24,7 @@ use tokio::{
 use zk_proto::{
     Client, State,
     recipes::{
-        Delivery, Lease, Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard, RwLock, Semaphore, WorkQueue,
+        Delivery, Leases, Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard, RwLock, Semaphore, WorkQueue,
         WriteGuard,
     },
 };
@@ -217,7 +217,7 @@ async fn run(program: &Program) -> Outcome {
     let rival = Process { client: cluster.connect().await.unwrap(), is_rival: true, ..holder.clone() };
     let session = holder.client.session();
     if recipe == QueueItem {
-        _ = WorkQueue::new(&holder.client, PATH).unwrap().put(b"").await.unwrap();
+        WorkQueue::new(&holder.client, PATH).unwrap().put(b"").await.unwrap();
     }
     let tasks = if recipe == OneOfThreeLeases { 3 } else { 1 };
     for _ in 0..tasks {
@@ -385,7 +385,7 @@ impl Process {
                 AcquireMode::Timed => lock(PATH).acquire_within(SECOND).or_none().await.unwrap()?,
                 AcquireMode::Wait => lock(PATH).acquire().await.unwrap(),
             }),
-            OneOfThreeLeases => Guard::Leases(vec![semaphore(3).acquire().await.unwrap()]),
+            OneOfThreeLeases => Guard::Leases(semaphore(3).acquire_many(1).await.unwrap()),
             BothLeases => Guard::Leases(semaphore(2).acquire_many(2).await.unwrap()),
             Reader | Downgraded if self.is_rival => Guard::Write(rw_lock.write().await.unwrap()),
             Reader => Guard::Lock(rw_lock.read().await.unwrap()),
@@ -400,7 +400,7 @@ impl Process {
 enum Guard {
     Lock(LockGuard),
     Write(WriteGuard),
-    Leases(Vec<Lease>),
+    Leases(Leases),
     Multi(MultiLockGuard),
     Two(LockGuard, LockGuard),
     QueueItem(Box<Delivery>),

@@ -1,7 +1,7 @@
 //! Locks stay held when their session moves between servers older than ZooKeeper 3.6.
 
 use zk_proto::{
-    client::Error,
+    client::ErrorKind,
     code::{ErrorCode, OpCode},
     recipes::{Lock, LockStatus, Maximum, Semaphore},
 };
@@ -27,7 +27,7 @@ fn session_moved_inside_a_multi_causes_a_reconnect() {
 
             // `Lost`, rather than `SessionMoved`, shows that the client has dropped the connection.
             // `Held` shows that it has reconnected.
-            assert_eq!((written, guard.status()), (Err(Error::Lost), LockStatus::Held));
+            assert_eq!((written, guard.status()), (Err(ErrorKind::Lost.into()), LockStatus::Held));
         });
     }
 }

@@ -97,7 +97,7 @@ fn an_acquire_that_lost_its_reply_fails_if_it_may_not_read_its_node() {
 
         let acquired = prefixed_lock(&env.client).acquire().await;
 
-        assert_eq!(acquired.err(), Some(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(acquired.err(), Some(ErrorKind::Server(ErrorCode::NoAuth).into()));
         env.clear_fault_filter();
         env.wait_for_retries().await;
         assert_eq!(env.ephemerals(), [""; 0]);
@@ -266,8 +266,8 @@ fn a_node_prefix_must_not_end_with_a_digit() {
         };
 
         for error in errors("host1") {
-            let Some(Error::Invalid(invalid)) = error else { panic!("{error:?}") };
-            let InvalidRequest::Path(error) = *invalid else { panic!("{invalid:?}") };
+            let Some(ErrorKind::Invalid(invalid)) = error.as_ref().map(Error::kind) else { panic!("{error:?}") };
+            let InvalidRequest::Path(error) = &**invalid else { panic!("{invalid:?}") };
             assert_eq!(error.reason(), PathErrorReason::EndsLikeNumber);
         }
         assert_eq!(errors("host1-"), [None, None]);

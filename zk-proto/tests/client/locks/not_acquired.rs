@@ -1,4 +1,4 @@
-//! The calls that give up instead of waiting: their error, `or_none`, and their deprecated names.
+//! The calls that give up instead of waiting: their error, and `or_none`.
 
 use crate::prelude::*;
 
@@ -35,7 +35,7 @@ impl Recipes {
     }
 
     /// Returns handles whose calls all give up, and the other client's guards that cause that.
-    async fn busy(env: &TestEnv) -> (Self, (LockGuard, WriteGuard, Vec<Lease>)) {
+    async fn busy(env: &TestEnv) -> (Self, (LockGuard, WriteGuard, Leases)) {
         let theirs = Self::new(&env.other_client, "them", 2);
         theirs.lease.obtain_now(HOUR).await.unwrap();
         theirs.leases.obtain_now(HOUR).await.unwrap();
@@ -80,21 +80,14 @@ macro_rules! for_each_call {
     })*};
 }
 
-fn client_error(error: impl Into<SemaphoreError>) -> Error {
-    match error.into() {
-        SemaphoreError::Client(error) => error,
-        other => panic!("{other}"),
-    }
-}
-
 #[test]
 fn a_call_that_gives_up_fails_and_leaves_no_node() {
     run(async |env| {
         let (recipes, _guards) = Recipes::busy(&env).await;
 
         for_each_call!(recipes, |call, expected| {
-            let error = client_error(call().await.map(drop).unwrap_err());
-            assert!(matches!(error, Error::NotAcquired { limit, .. } if limit == expected), "{error}");
+            let error = call().await.map(drop).unwrap_err();
+            assert!(matches!(error.kind(), ErrorKind::NotAcquired { limit, .. } if *limit == expected), "{error}");
             assert!(error.is_transient() && error.is_certainly_not_applied());
             assert!(call().or_none().await.unwrap().is_none());
         });
@@ -122,11 +115,11 @@ fn a_call_succeeds_if_nothing_blocks_it_even_if_it_is_awaited_after_its_limit() 
 fn or_none_keeps_other_errors() {
     run(async |env| {
         let recipes = Recipes::free(&env);
-        env.client.close().await;
+        env.client.close().await.unwrap();
 
         for_each_call!(recipes, |call, _| {
-            let error = client_error(call().or_none().await.map(drop).unwrap_err());
-            assert!(matches!(error, Error::Ended { .. }), "{error}");
+            let error = call().or_none().await.map(drop).unwrap_err();
+            assert!(matches!(error.kind(), ErrorKind::Ended { .. }), "{error}");
         });
     });
 }
@@ -138,11 +131,11 @@ fn the_error_says_why_the_call_gave_up() {
 
         assert_eq!(
             recipes.lock.acquire_now().await.unwrap_err().to_string(),
-            "not acquired: another contender holds the lock or lease, or waits for it"
+            r#"Lock::acquire_now "/lock": not acquired: another contender holds the lock or lease, or waits for it"#
         );
         assert_eq!(
             recipes.lock.acquire_within(LIMIT).await.unwrap_err().to_string(),
-            "not acquired: gave up after waiting 2s for other clients"
+            r#"Lock::acquire_within "/lock": not acquired: gave up after waiting 2s for other clients"#
         );
     });
 }
@@ -154,35 +147,57 @@ fn an_unreadable_time_lease_does_not_look_busy() {
 
         let error = Recipes::free(&env).lease.obtain_now(HOUR).or_none().await.unwrap_err();
 
-        assert!(matches!(error, Error::NotAValue(_)) && !error.is_transient(), "{error}");
+        assert!(matches!(error.kind(), ErrorKind::NotAValue(_)) && !error.is_transient(), "{error}");
     });
 }
 
 #[test]
-#[expect(deprecated, reason = "the old names must keep their behaviour")]
-fn each_old_name_returns_an_option() {
-    async fn assert_each(recipes: &Recipes, is_free: bool) {
-        let Recipes { lock, multi_lock, rw_lock, semaphore, barrier, leases, .. } = recipes;
-        let two_leases = is_free.then_some(2);
-        assert_eq!(lock.try_acquire().await.unwrap().is_some(), is_free);
-        assert_eq!(lock.acquire_timeout(LIMIT).await.unwrap().is_some(), is_free);
-        assert_eq!(multi_lock.try_acquire().await.unwrap().is_some(), is_free);
-        assert_eq!(multi_lock.acquire_timeout(LIMIT).await.unwrap().is_some(), is_free);
-        assert_eq!(rw_lock.try_read().await.unwrap().is_some(), is_free);
-        assert_eq!(rw_lock.read_timeout(LIMIT).await.unwrap().is_some(), is_free);
-        assert_eq!(rw_lock.try_write().await.unwrap().is_some(), is_free);
-        assert_eq!(rw_lock.write_timeout(LIMIT).await.unwrap().is_some(), is_free);
-        assert_eq!(semaphore.try_acquire().await.unwrap().is_some(), is_free);
-        assert_eq!(semaphore.acquire_timeout(LIMIT).await.unwrap().is_some(), is_free);
-        assert_eq!(semaphore.try_acquire_many(2).await.unwrap().map(|leases| leases.len()), two_leases);
-        assert_eq!(semaphore.acquire_many_timeout(2, LIMIT).await.unwrap().map(|leases| leases.len()), two_leases);
-        assert_eq!(barrier.enter_timeout(LIMIT).await.unwrap().is_some(), is_free);
-        assert_eq!(leases.try_obtain(HOUR).await.unwrap(), is_free.then_some((0, SystemTime::UNIX_EPOCH + HOUR)));
-    }
+fn or_none_does_not_hide_an_outage() {
+    run_with(
+        |builder| builder.request_timeout(LIMIT),
+        async |env| {
+            let recipes = Recipes::free(&env);
+            env.cut_network();
 
-    run(async |env| assert_each(&Recipes::free(&env), true).await);
+            for_each_call!(recipes, |call, _| {
+                let error = call().or_none().await.map(drop).unwrap_err();
+                assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+            });
+        },
+    );
+}
+
+#[test]
+fn a_time_lease_that_is_held_names_its_holder_and_its_end() {
     run(async |env| {
         let (recipes, _guards) = Recipes::busy(&env).await;
-        assert_each(&recipes, false).await;
+
+        let error = recipes.lease.obtain_now(LIMIT).await.unwrap_err();
+
+        let ErrorKind::NotAcquired { holder, until, .. } = error.kind() else { panic!("{error}") };
+        assert_eq!((holder.as_deref(), *until), (Some("them"), Some(SystemTime::UNIX_EPOCH + HOUR)));
+        assert_eq!(error.to_string(), r#"TimeLease::obtain_now "/lease": not acquired: "them" holds the lease"#);
+    });
+}
+
+#[test]
+fn a_time_lease_that_has_ended_before_the_call_returns_is_not_obtained() {
+    run(async |env| {
+        let ticker = env.other_client.clone();
+        let clock = move || SystemTime::UNIX_EPOCH + Duration::from_nanos(ticker.driver_time().as_nanos());
+        let ours = TimeLease::new(&env.client, "/lease", "us", clock.clone()).unwrap();
+        let theirs = TimeLease::new(&env.other_client, "/lease", "them", clock).unwrap();
+        // The lease is stored, but the release of its lock is throttled until the lease has ended.
+        env.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
+        let end_throttling = async {
+            env.other_client.sleep(2 * LIMIT).await.unwrap();
+            assert!(env.data("/lease/lease_holder").is_some());
+            env.clear_fault_filter();
+        };
+
+        let (obtained, ()) = zip(ours.obtain_now(LIMIT).or_none(), end_throttling).await;
+
+        assert_eq!(obtained, Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into()));
+        theirs.obtain_now(LIMIT).await.unwrap();
     });
 }

@@ -69,7 +69,7 @@ fn acquiring_again_deletes_the_nodes_of_a_guard_that_has_reported_its_loss() {
     assert_reacquires(first_status, async |client| {
         MultiLock::new(client, ["/l", "/m"]).unwrap().acquire().await.unwrap()
     });
-    let last_status = |leases: &Vec<Lease>| leases[1].status();
+    let last_status = |leases: &Leases| leases[1].status();
     assert_reacquires(last_status, async |client| {
         Semaphore::new(client, "/s", 2).unwrap().acquire_many(2).await.unwrap()
     });

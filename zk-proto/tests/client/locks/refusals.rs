@@ -90,7 +90,7 @@ fn an_undeleted_node_does_not_delay_the_end_of_its_client() {
         drop(held);
         env.sleep_ms(MINUTE_MS).await;
 
-        assert!(env.other_client.timeout(Duration::from_millis(1), env.client.close()).await.is_ok());
+        assert_eq!(env.timeout_ms(1, env.client.close()).await, Some(Ok(())));
         assert_eq!(env.client.metrics().undeleted_nodes, 0);
         assert_eq!(env.ephemerals().len(), 0);
     });
@@ -114,7 +114,7 @@ fn a_barrier_waiter_does_not_trust_a_read_only_server() {
         env.lose_quorum().await;
         let barrier = Barrier::new(&env.client, "/a").unwrap();
         let mut wait = Box::pin(barrier.wait());
-        assert!(env.other_client.timeout(SECOND * 10, &mut wait).await.is_err());
+        assert!(env.timeout_ms(10_000, &mut wait).await.is_none());
         assert_eq!(env.requests().len(), 2, "one sync and one read");
 
         env.regain_quorum();

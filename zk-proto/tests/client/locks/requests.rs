@@ -89,7 +89,6 @@ fn a_free_lease_costs_one_read_of_a_stored_maximum() {
     });
 }
 
-/// This driver has no clock, like an event loop that does not call `Driver::set_clock`.
 #[test]
 fn a_lock_is_not_held_if_its_replies_took_a_whole_session_timeout() {
     let (mut server, client) = ScriptedServer::connected();
@@ -237,14 +236,16 @@ fn a_contender_that_looks_for_its_node_begins_with_the_lowest_name() {
     assert_eq!(server.pending_paths(), ["/lock/job_0000000000"]);
 }
 
-/// `data` takes a `&[u8]`. If that parameter became generic, callers like these would break:
-/// `as_ref` could not infer its type, and the `Arc` would not coerce. So this test only has to
-/// compile.
 #[test]
-fn data_accepts_arguments_that_need_inference_or_coercion() {
-    let (_server, client) = ScriptedServer::connected();
-    let host = String::from("host-7");
-    let _lock = Lock::new(&client, "/h").unwrap().data(host.as_ref()).data(&Arc::new(vec![7]));
+fn data_accepts_text_and_bytes() {
+    run(async |env| {
+        let lock = || Lock::new(&env.client, "/a").unwrap();
+        for lock in [lock().data("host"), lock().data(String::from("host")), lock().data(b"host")] {
+            let guard = lock.acquire().await.unwrap();
+
+            assert_eq!(env.data(guard.path()).unwrap(), "host");
+        }
+    });
 }
 
 #[test]

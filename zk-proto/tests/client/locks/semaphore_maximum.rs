@@ -1,7 +1,8 @@
 //! A semaphore's maximum that operators type, or change while an older version still runs.
 
 use tokio::time::sleep;
-use zk_proto::recipes::{Count, Maximum, Semaphore, SemaphoreError, SharedCount};
+use zk_proto::client::ErrorKind;
+use zk_proto::recipes::{Count, Maximum, Semaphore, SharedCount};
 use zk_testing::tokio::Cluster;
 
 use crate::support::{
@@ -20,7 +21,8 @@ async fn a_maximum_that_was_typed_as_text_grants_no_lease() {
         client.set_data("/max", text).await.unwrap();
 
         let error = semaphore.acquire().await.unwrap_err();
-        assert_eq!(error, SemaphoreError::NotACount { path: "/max".into(), length: 4 }, "{text:?}");
+        let ErrorKind::NotAValue(reason) = error.kind() else { panic!("{text:?}: {error}") };
+        assert!(reason.starts_with("the 4 bytes in /max are not a count"), "{text:?}: {error}");
     }
     // The last byte of this count, 55, is the digit 7.
     client.set_data("/max", b"\0\0\0\x37").await.unwrap();
@@ -45,7 +47,7 @@ async fn a_smaller_fixed_maximum_blocks_other_processes_and_a_maximum_in_a_node_
     let cluster = Cluster::new();
     let count = SharedCount::new(&connect(&cluster).await, "/max", Count).unwrap();
     for max in [3, 20] {
-        assert!(count.set(&max).await.unwrap().applied().is_some());
+        count.set(&max).await.unwrap();
     }
     let max = Maximum::Node("/max".into());
     assert!(is_lease_granted_behind_an_old_process(&cluster, max.clone(), max).await);

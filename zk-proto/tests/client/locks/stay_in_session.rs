@@ -17,7 +17,7 @@ fn acquires(client: &Client) -> Vec<(&'static str, Acquire)> {
             vec![$({
                 let path = concat!("/", stringify!($new), "-", stringify!($method));
                 let handle = $new(path);
-                let call = async move { handle.$method($($argument),*).await.map(drop).map_err(|error| client_error(error.into())) };
+                let call = async move { handle.$method($($argument),*).await.map(drop) };
                 (path, Box::pin(call) as Acquire)
             }),*]
         };
@@ -41,13 +41,6 @@ fn acquires(client: &Client) -> Vec<(&'static str, Acquire)> {
     ]
 }
 
-fn client_error(error: SemaphoreError) -> Error {
-    match error {
-        SemaphoreError::Client(error) => error,
-        other => panic!("{other:?}"),
-    }
-}
-
 /// Begins all calls while the client is cut off, runs `meanwhile`, and lets the client connect.
 async fn assert_results_after_outage(env: &TestEnv, meanwhile: impl FnOnce(), expected: Result<(), Error>) {
     let begin = async {
@@ -65,7 +58,7 @@ async fn assert_results_after_outage(env: &TestEnv, meanwhile: impl FnOnce(), ex
 #[test]
 fn a_call_that_begins_during_an_outage_fails_if_the_session_expires() {
     run(async |env| {
-        assert_results_after_outage(&env, || env.expire(&env.client), Err(Error::SessionChanged)).await;
+        assert_results_after_outage(&env, || env.expire(&env.client), Err(ErrorKind::SessionChanged.into())).await;
 
         assert_eq!(env.ephemerals(), [""; 0]);
     });

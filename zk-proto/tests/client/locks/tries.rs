@@ -55,7 +55,7 @@ fn a_try_gives_up_after_a_second_if_a_deletion_is_delayed() {
         // holder reused the path. To prevent that, the client delays deleting its node for far
         // longer than 1 s.
         env.disconnect_at_next(OpCode::Multi, Lost::RequestHeldByStall);
-        assert_eq!(held.transaction().set_data("/", b"", None).await, Err(Error::Lost));
+        assert_eq!(held.transaction().set_data("/", b"", None).await, Err(ErrorKind::Lost.into()));
         env.client.connected().await.unwrap();
         drop(held);
 

@@ -28,9 +28,7 @@ fn a_partition_has_one_owner() {
 #[test]
 fn each_client_gets_its_protected_kept_node() {
     let keep = async |client: &Client| {
-        let kept = KeptNode::new(client, "/a/node-").unwrap().mode(KeptMode::EphemeralSequential).protected().keep();
-        kept.established().await.unwrap();
-        kept
+        KeptNode::new(client, "/a/node-").unwrap().mode(KeptMode::EphemeralSequential).protected().keep().await.unwrap()
     };
     assert_eq!(most_holders(&["/a"], keep), 3);
 }

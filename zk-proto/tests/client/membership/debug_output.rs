@@ -20,7 +20,7 @@ fn groups_and_kept_nodes_print_no_payloads() {
         let mut events = members.events();
 
         assert_prints_contents(events.next().await);
-        assert_prints_contents(members.snapshot());
+        assert_prints_contents(members.snapshot().unwrap());
         assert_prints_only_path("/group", &[&builder, &kept, &group, &membership, &members, &events]);
     });
 }
@@ -37,8 +37,8 @@ fn service_discovery_prints_no_instances() {
         let mut events = directory.events();
 
         assert_prints_contents(events.next().await);
-        assert_prints_contents(provider.pick());
-        assert_prints_contents(directory.snapshot());
+        assert_prints_contents(provider.pick().unwrap());
+        assert_prints_contents(directory.snapshot().unwrap());
         assert_prints_only_path("/services", &[&discovery, &registration, &directory, &provider, &events]);
     });
 }

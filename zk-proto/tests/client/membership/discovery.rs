@@ -57,9 +57,9 @@ impl Service {
 
     /// Notes two errors for each of these instances, in their order.
     fn fail(&self, provider: &ServiceProvider, numbers: impl IntoIterator<Item = usize>) {
-        let view = self.directory.snapshot();
+        let view = self.directory.snapshot().unwrap();
         for number in numbers {
-            let found = view.iter().find(|found| found.id == instance(number).id).unwrap();
+            let found = view.iter().map(Result::unwrap).find(|found| found.id == instance(number).id).unwrap();
             provider.note_error(found);
             provider.note_error(found);
         }
@@ -68,7 +68,7 @@ impl Service {
 
 /// Returns the numbers of the instances that round robin picks.
 fn picked(provider: &ServiceProvider) -> Vec<usize> {
-    let picks = (0..40).filter_map(|_| provider.pick());
+    let picks = (0..40).map(|_| provider.pick().unwrap());
     Vec::from_iter(BTreeSet::from_iter(picks.map(|found| found.id.parse().unwrap())))
 }
 
@@ -215,7 +215,7 @@ async fn events_report_the_current_instances_and_then_each_change() {
     registration.unregister().await.unwrap();
     assert_eq!(take_events(&mut events).await, ["removed 02"]);
 
-    service.caller.close().await;
+    service.caller.close().await.unwrap();
     assert_eq!(events.next().await, Some(ServiceEvent::Stale));
     assert_eq!(events.next().await, None);
 }

@@ -1,6 +1,7 @@
 //! Kept nodes, groups, partitioners and service discovery.
 
 mod aged_paths;
+mod awaited_handles;
 mod debug_output;
 #[cfg(feature = "test-hooks")]
 mod discovery;
@@ -11,8 +12,10 @@ mod kept_nodes;
 mod late_writes;
 #[cfg(feature = "test-hooks")]
 mod partitions;
+mod pending_data;
 mod refusals;
 mod requests;
 mod slow_readers;
+mod unreadable_members;
 mod views;
 mod withdrawals;

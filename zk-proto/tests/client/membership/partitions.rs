@@ -10,7 +10,7 @@ use std::{
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
-    Acl, AuthInfo, Client, Error, ErrorCode,
+    Acl, AuthInfo, Client, ErrorCode, ErrorKind,
     recipes::{LockStatus, Partitioner, Share, ensure_path},
 };
 use zk_testing::tokio::Cluster;
@@ -91,7 +91,7 @@ async fn while_the_members_do_not_settle_shares_grow_and_do_not_shrink() {
     let mut members = start_members(&cluster).await;
 
     for member in members.drain(2..) {
-        member.client.close().await;
+        member.client.close().await.unwrap();
     }
     unsettle(&operator, 2).await;
     assert_eq!(owned(&members), [3, 3], "three settle times have not passed");
@@ -112,7 +112,7 @@ async fn the_time_without_a_connection_does_not_count_towards_growing_a_share() 
     let operator = connect(&cluster).await;
     let mut members = start_members(&cluster).await;
     for member in members.drain(1..) {
-        member.client.close().await;
+        member.client.close().await.unwrap();
     }
     unsettle(&operator, 1).await;
 
@@ -159,7 +159,11 @@ async fn a_refused_join_is_shown_until_the_member_has_joined() {
             } else {
                 unsettle(&owner, 4).await;
             }
-            assert_eq!(share.state().refusal, Some(Error::Server(ErrorCode::NoAuth)), "is_settled: {is_settled}");
+            assert_eq!(
+                share.state().refusal,
+                Some(ErrorKind::Server(ErrorCode::NoAuth).into()),
+                "is_settled: {is_settled}"
+            );
         }
         client.add_auth(credentials()).await.unwrap();
         if is_settled {
@@ -176,7 +180,7 @@ async fn a_refused_join_is_shown_until_the_member_has_joined() {
 /// Restarts the members one after the other, with the old set.
 async fn restart(cluster: &Cluster, members: &mut [Member]) {
     for (number, member) in members.iter_mut().enumerate() {
-        member.client.close().await;
+        member.client.close().await.unwrap();
         sleep(5 * SECOND).await;
         *member = Member::start(cluster, &format!("m{number}"), 0..12).await;
         sleep(5 * SECOND).await;

@@ -8,7 +8,7 @@ fn an_unreadable_kept_node_reports_no_auth_and_backs_off() {
         let unreadable = [Acl::new(Perms::ADMIN, "world", "anyone")];
         let kept = KeptNode::new(&env.client, "/node").unwrap().acl(&unreadable).keep();
         assert!(env.requests_in(MINUTE_MS).await < 25);
-        assert_eq!(kept.state(), KeptState::Failed(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(kept.state(), KeptState::Failed(ErrorKind::Server(ErrorCode::NoAuth).into()));
 
         env.allow_everything("/node").await;
         env.wait_for_retries().await;
@@ -29,7 +29,7 @@ fn a_node_with_a_ttl_stays_while_its_new_data_is_refused() {
         kept.set_data("news");
         env.sleep_ms(MINUTE_MS).await;
 
-        assert_eq!(kept.state(), KeptState::Failed(Error::NotWritable("/node".into())));
+        assert_eq!(kept.state(), KeptState::Failed(ErrorKind::NotWritable("/node".into()).into()));
         env.allow_everything("/node").await;
         env.wait_for_retries().await;
         assert_eq!(kept.established().await.unwrap().created, created);

@@ -39,12 +39,13 @@ fn a_snapshot_shows_the_payload_of_an_own_member_before_the_server_has_it() {
     run(async |env| {
         let group = Group::new(&env.client, "/t").unwrap();
         let members = group.members().unwrap();
+        members.synced().await.unwrap();
 
         let _membership = group.join("ann", b"host:80").unwrap();
 
-        let view = members.snapshot();
+        let view = members.snapshot().unwrap();
         let ann = view.by_id("ann").next().unwrap();
-        assert_eq!((&ann.payload[..], ann.joined), (&b"host:80"[..], None));
+        assert_eq!((&ann.payload().unwrap()[..], ann.joined), (&b"host:80"[..], None));
     });
 }
 

@@ -26,7 +26,7 @@ fn shared_nodes_are_deleted_and_stay_deleted_in_the_next_session() {
         env.wait_for_retries().await;
         assert_eq!(env.children("/a/db"), [""; 0]);
         assert_eq!([kept.state(), membership.state(), registration.state()], [const { KeptState::Ended }; 3]);
-        assert_eq!(registration.registered().await, Err(ENDED));
+        assert_eq!(registration.registered().await, Err(ENDED.into()));
         assert_eq!(registration.withdraw().await, Ok(()));
     });
 }
@@ -42,7 +42,7 @@ fn a_withdrawal_that_has_timed_out_deletes_its_own_node_and_spares_a_successor()
                 env.sleep_ms(100).await;
                 env.cut_network();
                 env.sleep_ms(100).await;
-                assert!(matches!(kept.withdraw().await, Err(Error::TimedOut { .. })));
+                assert!(matches!(kept.withdraw().await.unwrap_err().kind(), ErrorKind::TimedOut { .. }));
 
                 if has_successor {
                     env.other_client.multi().delete("/node", None).create("/node", b"successor").await.unwrap();

@@ -26,7 +26,7 @@ fn assert_each_item_arrives_once<Q>(
     case: &str,
     parent: &'static str,
     queue: impl Fn(&Client) -> Q,
-    put: impl AsyncFn(&Q, u8) -> Result<Put, Error>,
+    put: impl AsyncFn(&Q, u8) -> Result<(), Error>,
     take: impl AsyncFn(&Q) -> Option<u8>,
 ) {
     run(async |env| {
@@ -40,7 +40,7 @@ fn assert_each_item_arrives_once<Q>(
                 loop {
                     env.sleep_ms(1).await;
                     match put(&queue, item).await {
-                        Ok(Put::Done) => break,
+                        Ok(()) => break,
                         // The previous item still has the name.
                         Err(error) if error.code() == Some(ErrorCode::NodeExists) => {}
                         other => panic!("{case}: {other:?}"),
@@ -79,7 +79,7 @@ fn certain_item(taken: Result<Option<Taken>, Error>) -> Option<u8> {
 async fn acknowledged_item(delivery: Result<Option<Delivery>, Error>) -> Option<u8> {
     let delivery = delivery.unwrap()?;
     let item = delivery.item().data()[0];
-    assert_eq!(delivery.ack().await.unwrap(), Settled::Done);
+    delivery.ack().await.unwrap();
     Some(item)
 }
 
@@ -125,7 +125,7 @@ fn a_take_writes_the_queues_node_only_if_the_name_can_repeat() {
         run(async |env| {
             create_with_numbers_left(&env, "/q", if is_exhausted { 0 } else { NUMBERS_LEFT }).await;
             let queue = Queue::new(&env.client, "/q").unwrap().layout(layout);
-            assert_eq!(queue.put(&[7]).await, Ok(Put::Done));
+            assert_eq!(queue.put(&[7]).await, Ok(()));
             let version = async || env.other_client.get_data("/q").await.unwrap().1.version;
             let before = version().await;
 
@@ -276,7 +276,7 @@ fn a_late_delete_spares_the_next_item_of_the_same_name() {
         env.disconnect_at_next(OpCode::Multi, Lost::RequestHeldByStall);
         assert!(!queue.take().await.unwrap().is_certain());
         assert_eq!(theirs.take().await.unwrap().into_item().data(), "item");
-        assert_eq!(theirs.put(b"next").await.unwrap(), Put::Done);
+        theirs.put(b"next").await.unwrap();
 
         let now = env.now();
         env.server().end_stall(now);
@@ -296,7 +296,7 @@ fn a_cancelled_take_puts_its_item_back_although_the_next_item_has_its_name() {
             assert!(poll_once(&mut take).await.is_none());
             env.sleep_ms(1).await;
         }
-        assert_eq!(theirs.put(b"next").await.unwrap(), Put::Done);
+        theirs.put(b"next").await.unwrap();
 
         drop(take);
 
@@ -318,18 +318,18 @@ fn a_put_fails_with_the_remedy_and_leaves_no_entry() {
                 let queue = configure(Queue::new(&env.client, "/q").unwrap().layout(layout));
                 ensure_path(&env.client, "/q-receipts", None).await.unwrap();
                 create_with_numbers_left(&env, "/q", 0).await;
-                assert_eq!(queue.put(b"last").await, Ok(Put::Done));
+                assert_eq!(queue.put(b"last").await, Ok(()));
 
                 let error = queue.put(b"too high").await.unwrap_err();
 
                 let expected = "sequence numbers below \"/q\" have passed 2147483647, and cannot be ordered; to \
                                 restart them, delete that node while it is empty and idle";
-                assert_eq!(error.to_string(), expected);
+                assert_eq!(error.to_string(), format!("Queue::put \"/q\": {expected}"));
                 assert!(!error.is_transient());
                 assert_eq!(queue.peek().await.unwrap().unwrap().data(), "last");
                 _ = queue.take().await.unwrap();
                 env.client.delete("/q").await.unwrap();
-                assert_eq!(queue.put(b"first").await, Ok(Put::Done));
+                assert_eq!(queue.put(b"first").await, Ok(()));
             });
         }
     }
@@ -386,7 +386,7 @@ fn a_requeued_or_diverted_item_keeps_its_place() {
     for parent in ["/q/entries", "/q-dead/entries"] {
         run_on_keeper(async |env| {
             let queue = WorkQueue::new(&env.client, "/q").unwrap();
-            assert_eq!(queue.put_all(&[b"first", b"second"]).await, Ok(Put::Done));
+            assert_eq!(queue.put_all(&[b"first", b"second"]).await, Ok(()));
             let entries = env.children("/q/entries");
             use_up_numbers(&env, parent).await;
             let delivery = queue.take().await.unwrap();

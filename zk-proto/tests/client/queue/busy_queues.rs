@@ -16,7 +16,7 @@ use tokio::{task::JoinSet, time::sleep};
 use zk_proto::{
     Client,
     code::OpCode,
-    recipes::{Item, Put, Queue, Settled, Taken, WorkQueue},
+    recipes::{Item, Queue, Taken, WorkQueue},
 };
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
 
@@ -57,10 +57,10 @@ impl Consumer {
         let numbers: Vec<_> = (0..items).map(|number| number.to_string()).collect();
         let parts: Vec<_> = numbers.iter().map(String::as_bytes).collect();
         match self {
-            Self::Work(queue) => assert_eq!(queue.put_all(&parts).await, Ok(Put::Done)),
+            Self::Work(queue) => assert_eq!(queue.put_all(&parts).await, Ok(())),
             Self::Plain(queue) => {
                 for part in parts {
-                    assert_eq!(queue.put(part).await, Ok(Put::Done));
+                    assert_eq!(queue.put(part).await, Ok(()));
                 }
             }
         }
@@ -75,7 +75,7 @@ impl Consumer {
             Self::Work(queue) => {
                 let delivery = queue.take().await.unwrap();
                 let number = item_number(delivery.item());
-                assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                assert_eq!(delivery.ack().await, Ok(()));
                 number
             }
         }
@@ -269,7 +269,7 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     let delivery = ours.take().await.unwrap();
 
     assert_eq!(item_number(delivery.item()), 999);
-    assert_eq!(put.await.unwrap(), Ok(Put::Done));
+    assert_eq!(put.await.unwrap(), Ok(()));
     assert_eq!(child_count(&cluster, "/q/taken"), 1);
 }
 

@@ -11,7 +11,7 @@ fn a_put_directly_after_the_listing_causes_no_further_listing() {
     run_with(with_checks, async |env| {
         let theirs = Queue::new(&env.other_client, "/q").unwrap();
         for _ in 0..200 {
-            assert_eq!(theirs.put(b"item").await.unwrap(), Put::Done);
+            theirs.put(b"item").await.unwrap();
         }
         let queue = Queue::new(&env.client, "/q").unwrap();
         // The first take finds that the queue is long, so the second keeps its list.
@@ -23,7 +23,7 @@ fn a_put_directly_after_the_listing_causes_no_further_listing() {
         assert_eq!(listings(), 2);
 
         // The event arrives before the take has processed the list.
-        assert_eq!(theirs.put(b"item").await.unwrap(), Put::Done);
+        theirs.put(b"item").await.unwrap();
         env.sleep_ms(1).await;
         _ = second_take.await.unwrap();
         for _ in 0..10 {

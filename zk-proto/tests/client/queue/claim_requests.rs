@@ -6,7 +6,7 @@ use crate::prelude::*;
 fn an_uncontested_claim_is_counted_by_the_transaction_that_creates_it() {
     run(async |env| {
         let queue = WorkQueue::new(&env.client, "/q").unwrap().divert_after(3);
-        assert_eq!(queue.put(b"job").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"job").await, Ok(()));
 
         let delivery = queue.take().await.unwrap();
 
@@ -20,7 +20,7 @@ fn a_claim_is_one_transaction_and_one_read_of_the_item() {
     run(async |env| {
         let queue = WorkQueue::new(&env.client, "/q").unwrap();
         for data in [b"1", b"2"] {
-            assert_eq!(queue.put(data).await, Ok(Put::Done));
+            assert_eq!(queue.put(data).await, Ok(()));
         }
         // The first take also creates the parent of the claims.
         let _first = queue.take().await.unwrap();

@@ -3,10 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use zk_proto::{
-    Client,
-    recipes::{Put, Queue},
-};
+use zk_proto::{Client, recipes::Queue};
 use zk_testing::tokio::Cluster;
 
 use crate::support::{
@@ -32,7 +29,7 @@ async fn a_killed_consumer_idles_a_queue_only_if_the_consumers_take_turns() {
         let start = Instant::now();
         let put = async {
             sleep(SECOND / 10).await;
-            assert_eq!(healthy.put(b"item").await, Ok(Put::Done));
+            assert_eq!(healthy.put(b"item").await, Ok(()));
         };
         _ = tokio::join!(healthy.take(), put).0.unwrap();
 

@@ -12,11 +12,12 @@ fn queues_print_no_items() {
         let queue = Queue::new(&env.client, "/a/queue").unwrap().keep_list_above(0);
         let work = WorkQueue::new(&env.client, "/a/work").unwrap().keep_list_above(0);
         for _ in 0..100 {
-            queue.put(SECRET.as_bytes()).await.unwrap().into_result().unwrap();
-            work.put(SECRET.as_bytes()).await.unwrap().into_result().unwrap();
+            queue.put(SECRET.as_bytes()).await.unwrap();
+            work.put(SECRET.as_bytes()).await.unwrap();
         }
         // The second take caches the list of entries.
-        _ = (queue.take().await.unwrap(), work.take().await.unwrap().ack().await.unwrap());
+        _ = queue.take().await.unwrap();
+        work.take().await.unwrap().ack().await.unwrap();
         let delivery = work.take().await.unwrap();
 
         assert_prints_contents(queue.take().await.unwrap());

@@ -1,10 +1,7 @@
 //! Delayed items, and dead letters.
 
 use tokio::time::{Instant, sleep, timeout};
-use zk_proto::{
-    Client,
-    recipes::{Put, Settled, WorkQueue},
-};
+use zk_proto::{Client, recipes::WorkQueue};
 use zk_testing::tokio::Cluster;
 
 use crate::support::{
@@ -22,7 +19,7 @@ fn queue(client: &Client) -> WorkQueue {
 async fn cluster_with_items(items: &[&[u8]]) -> (Cluster, Client) {
     let cluster = Cluster::new();
     let client = connect(&cluster).await;
-    assert_eq!(queue(&client).put_all(items).await, Ok(Put::Done));
+    assert_eq!(queue(&client).put_all(items).await, Ok(()));
     (cluster, client)
 }
 
@@ -38,7 +35,7 @@ async fn a_delayed_item_reaches_no_worker_before_its_time_and_later_items_overta
 
     let second = own.take().await.unwrap();
     assert_eq!(second.item().data(), "second");
-    assert_eq!(second.ack().await, Ok(Settled::Done));
+    assert_eq!(second.ack().await, Ok(()));
     assert!(start.elapsed() < SECOND, "the worker must not wait for the delay");
     assert!(own.try_take().await.unwrap().is_none());
     assert_eq!(own.is_empty().await, Ok(false));
@@ -60,7 +57,7 @@ async fn a_delay_neither_holds_up_close_nor_keeps_the_session_open() {
         let start = Instant::now();
 
         if calls_close {
-            client.close().await;
+            client.close().await.unwrap();
         }
         drop(client);
 
@@ -79,7 +76,7 @@ async fn a_delay_that_outlasts_its_session_leaves_the_next_claim_alone() {
 
     sleep(2 * MINUTE).await;
 
-    assert_eq!(next.ack().await, Ok(Settled::Done));
+    assert_eq!(next.ack().await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -140,8 +137,8 @@ async fn a_dead_letter_that_is_moved_back_gets_new_attempts() {
     for _ in 0..dead.len().await.unwrap() {
         let letter = dead.try_take().await.unwrap().unwrap();
         let parts: Vec<&[u8]> = letter.item().parts().iter().map(|part| &part[..]).collect();
-        assert_eq!(queue.put_all(&parts).await, Ok(Put::Done));
-        assert_eq!(letter.ack().await, Ok(Settled::Done));
+        assert_eq!(queue.put_all(&parts).await, Ok(()));
+        assert_eq!(letter.ack().await, Ok(()));
     }
 
     let delivery = queue.try_take().await.unwrap().unwrap();

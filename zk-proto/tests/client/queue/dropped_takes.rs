@@ -9,7 +9,7 @@ const STEPS: usize = 8;
 
 async fn fill(queue: Queue) {
     for item in ITEMS {
-        queue.put(item.as_bytes()).await.unwrap().into_result().unwrap();
+        queue.put(item.as_bytes()).await.unwrap();
     }
 }
 
@@ -62,7 +62,7 @@ fn close_puts_the_item_back_in_its_place() {
         fill(other.clone()).await;
         drop_take_after_its_delete(&env, &Queue::new(&env.client, "/q").unwrap()).await;
 
-        env.client.close().await;
+        env.client.close().await.unwrap();
 
         assert_eq!(drain(&other).await, ITEMS);
     });
@@ -113,10 +113,10 @@ fn a_default_acl_does_not_open_an_item_that_a_worker_moves() {
         |builder| builder.default_acl(&readable_by_all),
         async |env| {
             let producer = WorkQueue::new(&env.other_client, "/q").unwrap().acl(&private);
-            producer.put(b"secret").await.unwrap().into_result().unwrap();
+            producer.put(b"secret").await.unwrap();
 
             let delivery = WorkQueue::new(&env.client, "/q").unwrap().take().await.unwrap();
-            delivery.requeue_at_tail().await.unwrap().into_result().unwrap();
+            delivery.requeue_at_tail().await.unwrap();
 
             let [name] = &env.children("/q/entries")[..] else { panic!("the queue must have one item") };
             assert_eq!(env.acls_by_path()[&format!("/q/entries/{name}")], private);

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
-    Acl, AuthInfo, Error, ErrorCode,
+    Acl, AuthInfo, ErrorCode, ErrorKind,
     acl::Perms,
     client::Builder,
     code::OpCode,
-    recipes::{IdQueue, LockStatus, Loss, Queue, QueueLayout, Settled, Taken, WorkQueue},
+    recipes::{IdQueue, LockStatus, Loss, Queue, QueueLayout, Taken, WorkQueue},
 };
 use zk_testing::tokio::Cluster;
 
@@ -27,7 +27,7 @@ use crate::support::{
 async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     let queue = WorkQueue::new(&operator, "/queue").unwrap();
-    _ = queue.put(b"job").await.unwrap();
+    queue.put(b"job").await.unwrap();
     let old = WorkQueue::new(&client, "/queue").unwrap().take().await.unwrap();
     begin_outage(&cluster);
     // The delivery reports its claim as presumably lost a quarter of the session timeout before the
@@ -41,8 +41,8 @@ async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
     operator.delete(old.claim()).await.unwrap();
     let new = queue.take().await.unwrap();
 
-    assert_eq!(old.ack().await, Ok(Settled::ClaimLost));
-    assert_eq!(new.ack().await, Ok(Settled::Done));
+    assert_eq!(old.ack().await, Err(ErrorKind::NotHeld.into()));
+    assert_eq!(new.ack().await, Ok(()));
 }
 
 /// `divert_after` limits how often an item is delivered. So each take updates a delivery count in
@@ -52,7 +52,7 @@ async fn a_presumed_lost_delivery_cannot_ack_the_next_workers_claim() {
 async fn with_divert_after_a_stale_delivery_cannot_write_once_the_item_is_taken_again() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     let queue = |client| WorkQueue::new(client, "/queue").unwrap().divert_after(5);
-    _ = queue(&operator).put(b"job").await.unwrap();
+    queue(&operator).put(b"job").await.unwrap();
     let old = queue(&client).take().await.unwrap();
     old.transaction().create("/held", b"").await.unwrap();
     // The `exists` leaves a reply to `client` pending for 1 s. Later events must wait for that
@@ -72,7 +72,7 @@ async fn with_divert_after_a_stale_delivery_cannot_write_once_the_item_is_taken_
 async fn receipts_that_a_producer_may_not_delete_do_not_pile_up() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
     let queue = Queue::new(&client, "/queue").unwrap().exact().acl(&[Acl::anyone(Perms::READ | Perms::CREATE)]);
-    _ = queue.put(b"first").await.unwrap();
+    queue.put(b"first").await.unwrap();
     // Give the queue time to try to delete the receipt. The ACL lacks `DELETE`.
     sleep(SECOND).await;
 
@@ -87,13 +87,13 @@ async fn a_worker_without_an_acl_keeps_moved_items_protected() {
     let client = connect_with_open_nodes(&cluster).await;
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
     let producer = WorkQueue::new(&client, "/queue").unwrap().acl(&Acl::creator_all());
-    _ = producer.put(b"private").await.unwrap();
+    producer.put(b"private").await.unwrap();
     let worker = WorkQueue::new(&client, "/queue").unwrap().divert_after(1);
 
     // The first move. A requeue creates a new node, whose delivery count restarts at zero.
-    assert_eq!(worker.take().await.unwrap().requeue_at_tail().await, Ok(Settled::Done));
+    assert_eq!(worker.take().await.unwrap().requeue_at_tail().await, Ok(()));
     let requeued = worker.take().await.unwrap();
-    assert_eq!(stranger.get_data(requeued.item().path()).await, Err(Error::Server(ErrorCode::NoAuth)));
+    assert_eq!(stranger.get_data(requeued.item().path()).await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
     requeued.nack().await.unwrap();
     // The second move. The item has had its one delivery, so this take diverts it and finds no
     // other.
@@ -108,11 +108,11 @@ async fn a_requeued_item_stays_read_only() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
     let queue = WorkQueue::new(&client, "/queue").unwrap();
     let acl = [Acl::anyone(Perms::READ)];
-    _ = queue.put(b"job").await.unwrap();
+    queue.put(b"job").await.unwrap();
     let delivery = queue.take().await.unwrap();
     client.set_acl(delivery.item().path(), &acl).await.unwrap();
 
-    assert_eq!(delivery.requeue_at_tail().await, Ok(Settled::Done));
+    assert_eq!(delivery.requeue_at_tail().await, Ok(()));
 
     assert_eq!(client.get_acl(queue.take().await.unwrap().item().path()).await.unwrap().0, acl);
 }
@@ -121,7 +121,7 @@ async fn a_requeued_item_stays_read_only() {
 async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     let (cluster, client, operator) = cluster_and_two_clients().await;
     let queue = Queue::new(&client, "/queue").unwrap();
-    _ = queue.put(b"job").await.unwrap();
+    queue.put(b"job").await.unwrap();
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
     let first_session = client.session();
     cluster.expire_before(OpCode::Delete);
@@ -155,7 +155,7 @@ async fn an_item_that_is_put_back_stays_protected() {
     client.add_auth(AuthInfo::digest("app", "secret")).await.unwrap();
     // The parent gets an open ACL, so only the item's own ACL can keep the stranger out.
     client.create("/queue", b"").await.unwrap();
-    _ = Queue::new(&client, "/queue").unwrap().exact().acl(&Acl::creator_all()).put(b"private").await.unwrap();
+    Queue::new(&client, "/queue").unwrap().exact().acl(&Acl::creator_all()).put(b"private").await.unwrap();
     let path = format!("/queue/{}", client.get_children("/queue").await.unwrap().0.iter().next().unwrap());
     cluster.delay_replies(SECOND);
     let queue = Queue::new(&client, "/queue").unwrap().exact();
@@ -170,7 +170,7 @@ async fn an_item_that_is_put_back_stays_protected() {
     sleep(MINUTE).await;
 
     // The item is back at its old path, or the error would be `NoNode`.
-    assert_eq!(stranger.get_data(&path).await, Err(Error::Server(ErrorCode::NoAuth)));
+    assert_eq!(stranger.get_data(&path).await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -196,7 +196,7 @@ async fn put_back_into_recreated_queue(numbers_in_use: usize) -> bool {
     // In this layout, names have no UUID, so they can collide.
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Curator).exact();
     let path_of = |number: usize| format!("/queue/queue-{number:010}");
-    _ = queue.put(b"job").await.unwrap();
+    queue.put(b"job").await.unwrap();
     let (item, _) = operator.get_data(&path_of(0)).await.unwrap();
     cluster.delay_replies(SECOND);
     let mut take = Box::pin(queue.take());
@@ -251,7 +251,7 @@ async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Ta
         // With the parents of items and receipts in place, no request is spent on creating them.
         client.multi().create("/queue", b"").create("/queue-receipts", b"").await.unwrap();
         let queue = Queue::new(&client, "/queue").unwrap().exact();
-        _ = queue.put(b"payment").await.unwrap();
+        queue.put(b"payment").await.unwrap();
         cluster.delay_replies(SECOND);
         inject_fault(&cluster);
 
@@ -271,7 +271,7 @@ async fn an_exact_take_ends_at_its_limit_when_the_client_has_abandoned_its_sessi
     let cluster = Cluster::new();
     let client = cluster.connect_with(Builder::new("cluster").unwrap().give_up_after(SECOND)).await.unwrap();
     let queue = Queue::new(&client, "/queue").unwrap().exact();
-    _ = queue.put(b"payment").await.unwrap();
+    queue.put(b"payment").await.unwrap();
     cluster.refuse_connections(true);
     cluster.cut_after(OpCode::Multi);
 
@@ -284,7 +284,7 @@ async fn an_exact_take_ends_at_its_limit_when_the_client_has_abandoned_its_sessi
 async fn an_item_is_removed_by_its_id_although_the_first_claim_ends_with_the_session() {
     let (cluster, client, _) = cluster_and_two_clients().await;
     let queue = IdQueue::new(&client, "/queue").unwrap();
-    _ = queue.put("order", b"").await.unwrap();
+    queue.put("order", b"").await.unwrap();
     // With the claims' parent in place, the first attempt to claim succeeds.
     client.create("/queue-claims", b"").await.unwrap();
     // `remove` claims the item and then syncs, so the session expires right after the claim.
@@ -301,7 +301,7 @@ async fn a_timed_take_of_an_id_queue_gets_only_an_item_that_arrives_in_time() {
 
     let put_later = async {
         sleep(SECOND).await;
-        _ = IdQueue::new(&operator, "/queue").unwrap().put("order", b"job").await.unwrap();
+        IdQueue::new(&operator, "/queue").unwrap().put("order", b"job").await.unwrap();
     };
     let (taken, ()) = tokio::join!(queue.take_timeout(2 * SECOND), put_later);
 

@@ -1,8 +1,8 @@
 //! Fault injection for queues: no item is lost or delivered twice.
 //!
 //! For example, the server stores an item, but the reply is lost. The put must not store it again.
-//! It returns `Put::Done` if it can find out what happened, and otherwise `Put::Unknown`. With
-//! `exact`, a queue also writes *receipt* nodes, from which it can read the outcome.
+//! It succeeds if it can find out what happened, and otherwise fails with `Lost`. With `exact`, a
+//! queue also writes *receipt* nodes, from which it can read the outcome.
 
 use zk_proto::code::OpCode::{self, Check, Create};
 
@@ -14,14 +14,22 @@ use crate::{
 impl TestEnv {
     /// Calls `put`, and retries if the item was not stored. Checks that `path` gains exactly one
     /// child.
-    async fn put_exactly_one(&self, path: &str, put: impl AsyncFn() -> Result<Put, Error>) {
+    async fn put_exactly_one(&self, path: &str, put: impl AsyncFn() -> Result<(), Error>) {
         let before = self.children(path).len();
-        let result = self.retry_once(&put).await;
-        assert!(result == Put::Done || (result == Put::Unknown && self.has_lost_connection()), "{result:?}");
-        if result == Put::Unknown && self.children(path).len() == before {
-            assert_eq!(self.retry_once(&put).await, Put::Done);
+        let is_done = self.retry_once_unless_lost(&put).await;
+        if !is_done && self.children(path).len() == before {
+            self.retry_once(&put).await;
         }
         assert_eq!(self.children(path).len(), before + 1);
+    }
+
+    /// As `retry_once`, but returns false if a lost connection has left the outcome unknown.
+    async fn retry_once_unless_lost(&self, write: impl AsyncFn() -> Result<(), Error>) -> bool {
+        let is_done = async || match write().await {
+            Err(error) if *error.kind() == ErrorKind::Lost && self.has_lost_connection() => Ok(false),
+            result => result.map(|()| true),
+        };
+        self.retry_once(is_done).await
     }
 
     /// Returns whether `env.client` has sent a transaction of these operations.
@@ -41,7 +49,7 @@ async fn put_and_take_two(env: TestEnv, configure: fn(Queue) -> Queue) {
     let ours = configure(Queue::new(&env.client, "/a").unwrap());
     let theirs = Queue::new(&env.other_client, "/a").unwrap();
     env.put_exactly_one("/a", async || ours.put(b"first").await).await;
-    assert_eq!(theirs.put(b"second").await, Ok(Put::Done));
+    assert_eq!(theirs.put(b"second").await, Ok(()));
     assert_eq!(env.retry_once(async || ours.len().await).await, 2);
     assert_eq!(env.retry_once(async || ours.peek().await).await.unwrap().data(), "first");
     for data in ["first", "second"] {
@@ -92,7 +100,7 @@ fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
 
             let put = Queue::new(&env.client, "/a").unwrap().layout(layout).put_again().put(b"item").await;
 
-            assert_eq!(put, Ok(Put::Done));
+            assert_eq!(put, Ok(()));
             assert_eq!(env.children("/a").len(), items);
         });
     }
@@ -104,7 +112,7 @@ fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request() {
 fn the_result_of_a_take_matches_the_queue() {
     for is_exact in [false, true] {
         with_each_fault(async |env| {
-            assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(b"item").await, Ok(Put::Done));
+            assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(b"item").await, Ok(()));
             let queue = Queue::new(&env.client, "/a").unwrap();
             let queue = if is_exact { queue.exact() } else { queue };
 
@@ -130,7 +138,7 @@ fn a_dropped_take_puts_its_item_back() {
     with_each_refusal_or_write_fault(async |env| {
         // Create the parent of the receipts, so that the take goes straight to removing the item.
         env.other_client.create("/a-receipts", b"").await.unwrap();
-        assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(b"item").await, Ok(Put::Done));
+        assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(b"item").await, Ok(()));
         let ours = Queue::new(&env.client, "/a").unwrap().exact();
         let mut take = Box::pin(ours.take());
         // Poll until the server has removed the item, but drop the take before it returns the item.
@@ -173,10 +181,9 @@ async fn put_requeue_and_ack(env: TestEnv, configure: fn(WorkQueue) -> WorkQueue
     env.put_exactly_one("/a/entries", async || ours.put(b"item").await).await;
 
     let delivery = env.retry_once(async || ours.take().await).await;
-    env.ok_unless_injected(delivery.requeue_at_tail().await);
+    env.ok_unless_injected_or_lost(delivery.requeue_at_tail().await);
     assert_eq!(theirs.len().await, Ok(1));
-    let settled = env.retry_once(async || ours.take().await?.ack().await).await;
-    assert!(settled == Settled::Done || env.has_lost_connection(), "{settled:?}");
+    env.retry_once_unless_lost(async || ours.take().await?.ack().await).await;
     assert_eq!(theirs.len().await, Ok(0));
 }
 
@@ -200,17 +207,16 @@ fn receipts_tell_a_worker_the_outcome_after_a_lost_reply() {
         with_each_refusal_or_write_fault(async |env| {
             // `divert_after(5)` only adds the requests that count the deliveries.
             let ours = WorkQueue::new(&env.client, "/a").unwrap().layout(layout).exact().divert_after(5);
-            let put = env.retry_once(async || ours.put(b"item").await).await;
-            if put != Put::Done {
-                assert!(!env.can_determine_outcome(), "{put:?}");
+            if !env.retry_once_unless_lost(async || ours.put(b"item").await).await {
+                assert!(!env.can_determine_outcome());
                 return;
             }
             let delivery = env.retry_once(async || ours.take().await).await;
-            let requeued = env.ok_unless_injected(delivery.requeue_at_tail().await);
-            let acked = env.retry_once(async || ours.take().await?.ack().await).await;
+            let requeued = env.ok_unless_injected_or_lost(delivery.requeue_at_tail().await);
+            let is_acked = env.retry_once_unless_lost(async || ours.take().await?.ack().await).await;
             if env.can_determine_outcome() {
-                assert_eq!(requeued, Some(Settled::Done));
-                assert_eq!(acked, Settled::Done);
+                assert_eq!(requeued, Some(()));
+                assert!(is_acked);
             }
             assert_eq!(env.retry_once(async || ours.len().await).await, 0);
         });
@@ -221,7 +227,7 @@ fn receipts_tell_a_worker_the_outcome_after_a_lost_reply() {
 fn competing_workers_claim_different_items() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| WorkQueue::new(client, "/a").unwrap();
-        assert_eq!(new(&env.other_client).put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
+        assert_eq!(new(&env.other_client).put_all(&[b"1", b"2", b"3"]).await, Ok(()));
         // With the parent of the claims in place, both workers go straight to claiming. They list
         // the claims before either has created one, so they collide on the first item.
         env.other_client.create("/a/taken", b"").await.unwrap();
@@ -249,7 +255,7 @@ fn competing_workers_claim_different_items() {
 fn a_worker_that_skips_listing_the_claims_gets_the_first_item() {
     with_each_refusal_or_write_fault(async |env| {
         let new = |client| WorkQueue::new(client, "/a").unwrap().keep_list_above(0);
-        assert_eq!(new(&env.other_client).put_all(&[b"1", b"2"]).await, Ok(Put::Done));
+        assert_eq!(new(&env.other_client).put_all(&[b"1", b"2"]).await, Ok(()));
         let ours = new(&env.client);
         for _ in 0..3 {
             // Dropping the delivery returns the item, so each round gets the same one.
@@ -265,7 +271,7 @@ fn a_worker_that_skips_listing_the_claims_gets_the_first_item() {
 fn competing_consumers_take_different_items_in_order() {
     with_each_refusal_or_write_fault(async |env| {
         for item in 0..10 {
-            assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(&[item]).await, Ok(Put::Done));
+            assert_eq!(Queue::new(&env.other_client, "/a").unwrap().put(&[item]).await, Ok(()));
         }
         let consume = async || {
             let queue = Queue::new(&env.client, "/a").unwrap().keep_list_above(0);
@@ -299,7 +305,7 @@ fn waiting_workers_each_get_one_of_the_later_items() {
         let put_later = async {
             for item in [b"1", b"2"] {
                 env.wait_for_retries().await;
-                assert_eq!(new(&env.other_client).put(item).await, Ok(Put::Done));
+                assert_eq!(new(&env.other_client).put(item).await, Ok(()));
             }
         };
 
@@ -313,7 +319,7 @@ fn waiting_workers_each_get_one_of_the_later_items() {
 fn an_item_at_its_delivery_limit_becomes_one_dead_letter() {
     with_each_refusal_or_write_fault(async |env| {
         let theirs = WorkQueue::new(&env.other_client, "/a").unwrap().divert_after(1);
-        assert_eq!(theirs.put(b"item").await, Ok(Put::Done));
+        assert_eq!(theirs.put(b"item").await, Ok(()));
         theirs.take().await.unwrap().nack().await.unwrap();
 
         let ours = WorkQueue::new(&env.client, "/a").unwrap().divert_after(1);
@@ -344,7 +350,7 @@ fn a_take_continues_in_the_next_session_with_or_without_a_cached_list() {
         run(async |env| {
             let queue = Queue::new(&env.client, "/a").unwrap().keep_list_above(keep_list_above);
             for data in [b"1", b"2"] {
-                assert_eq!(queue.put(data).await, Ok(Put::Done));
+                assert_eq!(queue.put(data).await, Ok(()));
             }
             // The first take finds out whether the queue is long enough for a cached list.
             env.expect_item(queue.take().await.unwrap(), "1");

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::{task::JoinSet, time::timeout};
 use zk_proto::{
     Client,
-    recipes::{Put, Settled, WhenFull, WorkQueue},
+    recipes::{WhenFull, WorkQueue},
     record::Acl,
 };
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
@@ -27,13 +27,13 @@ async fn filled_queue(client: &Client, items: usize) -> WorkQueue {
     let queue = WorkQueue::new(client, "/q").unwrap();
     // Batches make filling fast. Their size is arbitrary.
     for part in vec![&b"x"[..]; items].chunks(500) {
-        assert_eq!(queue.put_all(part).await, Ok(Put::Done));
+        assert_eq!(queue.put_all(part).await, Ok(()));
     }
     queue
 }
 
 async fn consume(queue: &WorkQueue) {
-    assert_eq!(queue.take().await.unwrap().ack().await, Ok(Settled::Done));
+    assert_eq!(queue.take().await.unwrap().ack().await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -49,7 +49,7 @@ async fn waiting_producers_do_not_list_the_queue_for_each_item() {
         for _ in 0..PRODUCERS {
             let client = cluster.connect().await.unwrap();
             let queue = bounded_queue(&client, limit);
-            producers.spawn(async move { while queue.put(b"x").await == Ok(Put::Done) {} });
+            producers.spawn(async move { while queue.put(b"x").await == Ok(()) {} });
             clients.push(client);
         }
         // With latency, the producers race for each free slot.
@@ -88,7 +88,7 @@ async fn children_that_are_not_items_do_not_count_towards_the_limit() {
         // the producer's cached count includes `a`, but not yet `b`.
         for foreign in ["/q/entries/a", "/q/entries/b"] {
             client.create(foreign, b"").await.unwrap();
-            assert_eq!(put().await, Some(Ok(Put::Done)), "{version:?}");
+            assert_eq!(put().await, Some(Ok(())), "{version:?}");
             assert_eq!(put().await, None, "{version:?}");
             consume(&queue).await;
         }
@@ -110,7 +110,7 @@ async fn a_waiting_producer_finds_room_although_an_acl_hid_the_event() {
     set_acl("world:anyone:cdrwa").await;
 
     // A waiting producer also rereads the `Stat` every few seconds, and so notices the deletion.
-    assert_eq!(timeout(Duration::from_secs(5), put).await.unwrap().unwrap(), Ok(Put::Done));
+    assert_eq!(timeout(Duration::from_secs(5), put).await.unwrap().unwrap(), Ok(()));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn a_producer_waits_through_any_fault() {
 
         consume(&queue).await;
 
-        assert_eq!(put.await??, Put::Done);
+        put.await??;
         Ok(())
     });
 }

@@ -11,7 +11,7 @@ async fn consumers_that_take_in_turn_drain_a_full_keeper() {
     let client = cluster.connect().await.unwrap();
     let queue = Queue::new(&client, "/queue").unwrap().in_turn();
     for _ in 0..3 {
-        _ = queue.put(b"item").await.unwrap();
+        queue.put(b"item").await.unwrap();
     }
     cluster.set_over_memory_limit(true);
 

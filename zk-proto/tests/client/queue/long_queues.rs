@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use zk_proto::recipes::{Put, Settled, WorkQueue};
+use zk_proto::recipes::WorkQueue;
 use zk_testing::{size::sized, tokio::Cluster};
 
 /// In a full test run, the queue's child list is larger than the size limit of a request.
@@ -12,12 +12,12 @@ async fn work_is_taken_from_a_queue_of_up_to_two_hundred_thousand_items() {
     let queue = WorkQueue::new(&client, "/jobs").unwrap();
     let batches = sized(3, 100);
     for _ in 0..batches {
-        assert_eq!(queue.put_all(&[&b"x"[..]; 2000]).await, Ok(Put::Done));
+        assert_eq!(queue.put_all(&[&b"x"[..]; 2000]).await, Ok(()));
     }
 
     for _ in 0..2 {
         let delivery = queue.take_timeout(Duration::from_secs(60)).await.unwrap().expect("there is work");
-        assert_eq!(delivery.ack().await.unwrap(), Settled::Done);
+        delivery.ack().await.unwrap();
     }
 
     assert_eq!(queue.len().await.unwrap(), batches * 2000 - 2);

@@ -24,18 +24,21 @@ fn stop_answering_at_next_write(env: &TestEnv) {
 }
 
 /// Starts puts, and returns when they are queued or in flight.
-async fn spawn_puts(env: &TestEnv, queue: &Queue, puts: usize) -> Spawned<Result<Put, Error>> {
+async fn spawn_puts(env: &TestEnv, queue: &Queue, puts: usize) -> Spawned<Result<(), Error>> {
     let spawn = |queue: Queue| env.spawn(async move { queue.put(b"item").await });
     let tasks = vec![queue.clone(); puts].into_iter().map(spawn).collect();
     env.sleep_ms(1).await;
     tasks
 }
 
-/// Counts the puts that report success. The others return `Put::Unknown`, not an error.
-async fn count_done(puts: Spawned<Result<Put, Error>>) -> usize {
+/// Counts the puts that report success. The others must fail with `Lost`.
+async fn count_done(puts: Spawned<Result<(), Error>>) -> usize {
     let mut done = 0;
     for put in puts {
-        done += usize::from(put.await.unwrap() == Put::Done);
+        match put.await {
+            Ok(()) => done += 1,
+            Err(error) => assert_eq!(*error.kind(), ErrorKind::Lost, "{error}"),
+        }
     }
     done
 }
@@ -108,7 +111,7 @@ fn queued_puts_survive_a_disconnect_only_ahead_of_a_plain_write() {
 
             env.drop_connection().await;
 
-            assert_eq!(plain_write.await, Some(Error::Lost), "{kind:?}");
+            assert_eq!(plain_write.await, Some(ErrorKind::Lost.into()), "{kind:?}");
             assert_eq!(count_done(before).await, 100 - in_flight, "{kind:?}");
             assert_eq!(count_done(after).await, 0, "{kind:?}");
             assert_eq!(env.children("/q").len(), 100 - in_flight, "{kind:?}");
@@ -126,14 +129,14 @@ fn a_plain_write_lost_in_flight_fails_all_later_puts() {
 
         let done = count_done(spawn_puts(&env, &queue, 100).await).await;
 
-        assert_eq!(plain_write.await.err(), Some(Error::Lost));
+        assert_eq!(plain_write.await.err(), Some(ErrorKind::Lost.into()));
         assert_eq!(done, 0);
         assert_eq!(env.children("/q").len(), 0);
     });
 }
 
 /// Starts puts that the server applies, and cuts the connection before most of their replies.
-async fn spawn_puts_and_lose_replies(env: &TestEnv, puts: usize) -> Spawned<Result<Put, Error>> {
+async fn spawn_puts_and_lose_replies(env: &TestEnv, puts: usize) -> Spawned<Result<(), Error>> {
     // The puts start 1 ms apart, so at this rate their replies pile up undelivered.
     env.limit_replies_per_second(1);
     let mut tasks = Vec::new();
@@ -178,31 +181,33 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
 
         // `also_lost` uses that list too. It does not find its item there, but that proves
         // nothing: a consumer could have taken it.
-        assert_eq!(also_lost.await, Ok(Put::Unknown));
+        assert_eq!(also_lost.await, Err(ErrorKind::Lost.into()));
 
         // A put that is lost later needs a new child list, though `stuck` still holds the old one.
         let mut fault = Some(Fault::Disconnect(Lost::Reply));
         env.set_fault_filter(move |_, _| fault.take());
-        assert_eq!(queue.put(b"applied").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"applied").await, Ok(()));
         assert_eq!(env.sent_count(OpCode::GetChildren2), 2);
     });
 }
 
 #[test]
 fn a_put_lost_during_close_is_counted_as_abandoned_and_not_retried() {
-    for with_retries in [WorkQueue::exact, WorkQueue::put_again] {
+    // Only the receipt of an exact put, an ephemeral node, makes `close` reconnect.
+    for (with_retries, is_confirmed) in [(WorkQueue::exact as fn(_) -> _, true), (WorkQueue::put_again, false)] {
         run_with_short_session(async |env| {
             let queue = with_retries(WorkQueue::new(&env.client, "/q").unwrap());
-            assert_eq!(queue.put(b"first").await, Ok(Put::Done));
+            assert_eq!(queue.put(b"first").await, Ok(()));
             // Lets the first put's cleanup finish, so that the fault hits the second put.
             env.wait_for_retries().await;
             inject_at_next_write(&env, Fault::Disconnect(Lost::Request));
             let mut put = Box::pin(queue.put(b"second"));
             assert_eq!(poll_once(&mut put).await, None);
 
-            env.client.close().await;
+            let incomplete = ErrorKind::CloseIncomplete { abandoned_writes: 1, is_confirmed };
+            assert_eq!(env.client.close().await, Err(incomplete.into()));
 
-            assert_eq!(put.await, Ok(Put::Unknown));
+            assert_eq!(put.await, Err(ErrorKind::Lost.into()));
             assert_eq!(env.client.metrics().abandoned_writes, 1);
         });
     }
@@ -217,9 +222,12 @@ fn close_counts_puts_that_need_a_retry_because_a_parent_is_missing() {
         let mut puts = Box::pin(futures_util::future::join_all((0..20).map(|_| queue.put(b"item"))));
         assert!(poll_once(&mut puts).await.is_none());
 
-        let (results, ()) = zip(puts, env.client.close()).await;
+        let (results, closed) = zip(puts, env.client.close()).await;
 
-        assert!(results.iter().all(|result| matches!(result, Err(Error::Ended { .. }))), "{results:?}");
+        assert_eq!(closed, Err(ErrorKind::CloseIncomplete { abandoned_writes: 20, is_confirmed: true }.into()));
+        for error in results.into_iter().map(Result::unwrap_err) {
+            assert!(matches!(error.kind(), ErrorKind::Ended { .. }), "{error}");
+        }
         assert!(env.children("/q").is_empty());
         assert_eq!(env.client.metrics().abandoned_writes, 20);
     });

@@ -44,7 +44,7 @@ async fn exact_queue(client: &Client, path: &str) -> Queue {
 }
 
 async fn put_all(queue: &Queue, items: usize) {
-    assert!(join_all((0..items).map(|_| queue.put(b""))).await.iter().all(|put| *put == Ok(Put::Done)));
+    assert!(join_all((0..items).map(|_| queue.put(b""))).await.iter().all(|put| *put == Ok(())));
 }
 
 #[test]
@@ -55,7 +55,7 @@ fn the_receipts_of_puts_stay_few_even_while_the_client_closes() {
         // it must also keep deleting their receipts.
         let close = async {
             env.sleep_ms(1).await;
-            env.client.close().await;
+            env.client.close().await.unwrap();
         };
 
         let peak = peak_bytes(&env, async { _ = zip(put_all(&queue, BURST), close).await }).await;

@@ -5,7 +5,7 @@ use std::convert::identity;
 use crate::prelude::*;
 
 async fn put_and_take(queue: &WorkQueue) -> Delivery {
-    assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+    assert_eq!(queue.put(b"item").await, Ok(()));
     queue.take().await.unwrap()
 }
 
@@ -20,7 +20,7 @@ fn an_ack_whose_reply_is_lost_reports_an_unreadable_claim() {
         env.set_fault_filter(|_, request| (request.op == OpCode::Multi).then_some(Fault::Disconnect(Lost::Reply)));
 
         // The ack's check of the claim needs read permission, so the item stays in the queue.
-        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(delivery.ack().await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
         assert_eq!(queue.len().await, Ok(1));
     });
 }
@@ -33,7 +33,7 @@ fn an_ack_of_a_deleted_item_reports_an_unreadable_claim() {
         env.other_client.delete(delivery.item().path()).await.unwrap();
 
         // The ack checks the claim first, so it fails before it can find that the item is gone.
-        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(delivery.ack().await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
     });
 }
 
@@ -51,7 +51,7 @@ fn an_ack_does_not_guess_why_an_unreadable_item_has_another_version() {
         env.other_client.create(delivery.item().path(), b"another").await.unwrap();
         env.forbid(delivery.item().path(), Perms::READ).await;
 
-        assert_eq!(delivery.ack().await, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(delivery.ack().await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
     });
 }
 
@@ -59,7 +59,7 @@ fn an_ack_does_not_guess_why_an_unreadable_item_has_another_version() {
 fn an_in_turn_consumer_can_take_although_the_quota_is_full() {
     run(async |env| {
         let queue = Queue::new(&env.client, "/a/queue").unwrap().in_turn();
-        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"item").await, Ok(()));
         // `/a`, the queue and its item fill the quota, so the consumer cannot create the lock node
         // with which consumers take turns. That lock only saves wake-ups, so the take skips it.
         env.set_quota(3).await;
@@ -74,7 +74,7 @@ fn a_take_is_unknown_if_its_lost_delete_is_refused_in_a_new_session() {
     run_unconnected(Version::Keeper26, identity, async |env| {
         env.connect().await;
         let queue = Queue::new(&env.client, "/q").unwrap();
-        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"item").await, Ok(()));
         let mut faults = [Fault::Disconnect(Lost::Request), Fault::Refuse(ErrorCode::NoAuth)].into_iter();
         env.set_fault_filter(move |_, request| if request.op == OpCode::Delete { faults.next() } else { None });
 
@@ -90,7 +90,7 @@ fn a_worker_backs_off_after_a_throttled_claim_whatever_the_rest_of_its_batch_get
     for second in [ErrorCode::ThrottledOp, ErrorCode::QuotaExceeded] {
         run(async |env| {
             let queue = WorkQueue::new(&env.client, "/q").unwrap();
-            assert_eq!(queue.put_all(&[b"1", b"2", b"3"]).await, Ok(Put::Done));
+            assert_eq!(queue.put_all(&[b"1", b"2", b"3"]).await, Ok(()));
             // The worker loses the first item, so it claims the other two in one batch.
             let lost_race = Fault::RefuseEntry(1, ErrorCode::NodeExists);
             let mut faults = [lost_race, Fault::Refuse(ErrorCode::ThrottledOp), Fault::Refuse(second)].into_iter();

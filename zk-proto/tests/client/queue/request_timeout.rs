@@ -13,18 +13,18 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         let queue = Queue::new(client, "/queue").unwrap();
         let work = WorkQueue::new(client, "/work").unwrap();
         let ids = IdQueue::new(client, "/ids").unwrap();
-        _ = queue.put(b"").await.unwrap();
-        _ = work.put_all(&[b"", b""]).await.unwrap();
+        queue.put(b"").await.unwrap();
+        work.put_all(&[b"", b""]).await.unwrap();
         let first = work.take().await.unwrap();
         let second = work.take().await.unwrap();
 
         let calls = async {
             // The capacity of 9 is arbitrary, and never reached.
             for queue in [queue.clone(), queue.clone().exact(), queue.clone().limit(9, WhenFull::Wait).put_again()] {
-                assert_eq!(assert_duration(&env, LIMIT, queue.put(b"")).await, Err(NOT_APPLIED));
+                assert_eq!(assert_duration(&env, LIMIT, queue.put(b"")).await, Err(NOT_APPLIED.into()));
             }
-            assert_eq!(assert_duration(&env, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_APPLIED));
-            assert_eq!(assert_duration(&env, LIMIT, queue.try_take()).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, work.put_all(&[b"", b""])).await, Err(NOT_APPLIED.into()));
+            assert_eq!(assert_duration(&env, LIMIT, queue.try_take()).await, Err(NOT_APPLIED.into()));
             assert_time_out!(&env, queue.len(), queue.peek(), work.try_take(), ids.remove("a"));
             assert_time_out!(&env, first.ack(), second.requeue_at_tail());
         };
@@ -56,17 +56,17 @@ fn lose_reply_and_throttle(env: &TestEnv, op: OpCode) {
 fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
     run_with(with_request_timeout, async |env| {
         let queue = Queue::new(&env.client, "/queue").unwrap();
-        assert_eq!(queue.put(b"").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"").await, Ok(()));
 
         lose_reply_and_throttle(&env, OpCode::Create2);
-        assert_eq!(assert_duration(&env, LIMIT, queue.put(b"")).await, Ok(Put::Unknown));
+        assert_eq!(assert_duration(&env, LIMIT, queue.put(b"")).await, Err(ErrorKind::Lost.into()));
         // The server still throttles every request, so it refuses this put until the timeout.
         assert_eq!(
             assert_duration(&env, LIMIT, queue.put(b"")).await,
-            Err(NOT_APPLIED),
+            Err(NOT_APPLIED.into()),
             "a throttled put was not applied"
         );
-        // The items of the first put and of the `Unknown` one.
+        // The items of the first put and of the lost one.
         assert_eq!(env.children("/queue").len(), 2);
 
         // This replaces the filter, so the take's reads succeed until it sends its delete.
@@ -80,12 +80,12 @@ fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
 fn a_put_to_a_full_queue_waits_beyond_the_default_timeout() {
     run_with(with_request_timeout, async |env| {
         let queue = Queue::new(&env.client, "/queue").unwrap().limit(1, WhenFull::Wait);
-        assert_eq!(queue.put(b"").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"").await, Ok(()));
         let make_room = async {
             env.sleep_ms(5_000).await;
             Queue::new(&env.other_client, "/queue").unwrap().take().await
         };
 
-        assert_eq!(zip(queue.put(b""), make_room).await.0, Ok(Put::Done));
+        assert_eq!(zip(queue.put(b""), make_room).await.0, Ok(()));
     });
 }

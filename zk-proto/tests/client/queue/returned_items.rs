@@ -28,7 +28,7 @@ impl GiveBack {
         match self {
             Self::Nack => delivery.nack().await.unwrap(),
             Self::Drop => drop(delivery),
-            Self::Requeue => assert_eq!(delivery.requeue_at_tail().await, Ok(Settled::Done)),
+            Self::Requeue => assert_eq!(delivery.requeue_at_tail().await, Ok(())),
         }
     }
 }
@@ -72,7 +72,7 @@ async fn with_a_broken_worker(
                 tally.failures.set(tally.failures.get() + 1);
                 give_back.apply(delivery).await;
             } else {
-                assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                assert_eq!(delivery.ack().await, Ok(()));
                 tally.done.set(tally.done.get() + 1);
             }
         }
@@ -84,7 +84,7 @@ async fn with_a_broken_worker(
     for _ in 0..WARM_UP + items {
         // Longer than an offer, so that the workers compete for one item at a time.
         env.sleep_ms(800).await;
-        assert_eq!(producer.put(b"job").await, Ok(Put::Done));
+        assert_eq!(producer.put(b"job").await, Ok(()));
     }
     // Ample time to finish the last item, even after an offer.
     env.sleep_ms(2_000).await;
@@ -99,7 +99,7 @@ fn queue_of(client: &Client) -> WorkQueue {
 /// item twice, so its next `take` begins with an offer.
 async fn queue_after_two_nacks(env: &TestEnv, items: usize) -> WorkQueue {
     let queue = queue_of(&env.client);
-    assert_eq!(queue.put_all(&vec![&b"job"[..]; items]).await, Ok(Put::Done));
+    assert_eq!(queue.put_all(&vec![&b"job"[..]; items]).await, Ok(()));
     for _ in 0..2 {
         assert_eq!(time_take_and_nack(env, &queue).await, Duration::ZERO);
     }
@@ -198,7 +198,7 @@ fn cancelling_a_take_does_not_restart_the_offer() {
     run(async |env| {
         let queue = queue_after_two_nacks(&env, 1).await;
 
-        let takes = async { while env.client.timeout(SECOND / 5, queue.take()).await.is_err() {} };
+        let takes = async { while env.timeout_ms(200, queue.take()).await.is_none() {} };
 
         assert_eq!(timed(&env, takes).await, LONGEST_OFFER);
     });
@@ -210,7 +210,7 @@ fn cancelling_a_take_does_not_restart_the_offer() {
 fn a_worker_that_requeues_several_items_in_turn_makes_no_offer() {
     run(async |env| {
         let queue = queue_of(&env.client);
-        assert_eq!(queue.put_all(&[&b"job"[..]; 3]).await, Ok(Put::Done));
+        assert_eq!(queue.put_all(&[&b"job"[..]; 3]).await, Ok(()));
 
         let requeues = async {
             for _ in 0..30 {
@@ -243,7 +243,7 @@ fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
         let producer = queue_of(&env.other_client);
         for number in 0..100 {
             let item = if number % 10 == 0 { "bad" } else { "good" };
-            assert_eq!(producer.put(item.as_bytes()).await, Ok(Put::Done));
+            assert_eq!(producer.put(item.as_bytes()).await, Ok(()));
         }
         let work = |env: TestEnv, millis| async move {
             let queue = configure(queue_of(&env.new_client()).divert_after(3));
@@ -252,7 +252,7 @@ fn time_for_unequal_workers(configure: fn(WorkQueue) -> WorkQueue) -> Duration {
                     delivery.nack().await.unwrap();
                 } else {
                     env.sleep_ms(millis).await;
-                    assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                    assert_eq!(delivery.ack().await, Ok(()));
                 }
             }
         };
@@ -287,7 +287,7 @@ fn without_offers_bad_items_do_not_idle_a_fast_worker() {
 fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
     run(async |env| {
         let producer = queue_of(&env.other_client);
-        assert_eq!(producer.put_all(&[&b"job"[..]; 20]).await, Ok(Put::Done));
+        assert_eq!(producer.put_all(&[&b"job"[..]; 20]).await, Ok(()));
         let work = |env: TestEnv, is_broken| async move {
             let queue = queue_of(&env.new_client()).divert_after(3);
             while let Ok(delivery) = queue.take().await {
@@ -296,7 +296,7 @@ fn dead_letters_beside_slow_workers(pause_millis: u64) -> usize {
                     env.sleep_ms(pause_millis).await;
                 } else {
                     env.sleep_ms(2_000).await;
-                    assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                    assert_eq!(delivery.ack().await, Ok(()));
                 }
             }
         };

@@ -10,7 +10,7 @@ fn workers_exclude_each_other_whether_claims_below_precedes_or_follows_layout() 
         let first = first.layout(WorkLayout::Curator);
         let second = WorkQueue::new(&env.other_client, "/q").unwrap().layout(WorkLayout::Curator);
         let second = second.claims_below("/q/taken").unwrap();
-        first.put(b"job").await.unwrap().into_result().unwrap();
+        first.put(b"job").await.unwrap();
 
         let _delivery = first.take().await.unwrap();
 

@@ -27,7 +27,7 @@ use tokio::{
 use zk_proto::{
     Client,
     code::OpCode,
-    recipes::{Put, Settled, WorkLayout, WorkQueue},
+    recipes::{WorkLayout, WorkQueue},
     record::Acl,
 };
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
@@ -126,7 +126,7 @@ impl Fleet {
                 let put_millis = std::str::from_utf8(&delivery.item().data()).unwrap().parse().unwrap();
                 latencies.lock().unwrap().push(origin.elapsed() - Duration::from_millis(put_millis));
                 sleep(worker.job_time).await;
-                assert_eq!(delivery.ack().await, Ok(Settled::Done));
+                assert_eq!(delivery.ack().await, Ok(()));
             }
         });
     }
@@ -140,7 +140,7 @@ impl Fleet {
             puts.spawn(async move { queue.put(now.as_bytes()).await });
             sleep(interval).await;
         }
-        assert!(puts.join_all().await.iter().all(|put| *put == Ok(Put::Done)));
+        assert!(puts.join_all().await.iter().all(|put| *put == Ok(())));
         // Give the last item at least 200 ms to be delivered.
         sleep((SECOND / 5).saturating_sub(interval)).await;
         let latencies = std::mem::take(&mut *self.latencies.lock().unwrap());
@@ -169,13 +169,13 @@ async fn a_batch_of_items_sends_each_idle_worker_one_event() {
         let mut fleet = Fleet::without_workers().await;
         let queue = fleet.queue(&fleet.producer);
         // Workers parse the data as the time of the put, so it must be a number.
-        assert_eq!(queue.put_all(&vec![&b"0"[..]; backlog]).await, Ok(Put::Done));
+        assert_eq!(queue.put_all(&vec![&b"0"[..]; backlog]).await, Ok(()));
         let clients = fleet.add_workers(5, Worker::INSTANT_JOBS).await;
         sleep_secs(3).await;
         let events = || clients.iter().map(|client| client.metrics().watch_events).sum::<u64>();
         let before = events();
 
-        assert_eq!(queue.put_all(&[&b"0"[..]; 500]).await, Ok(Put::Done));
+        assert_eq!(queue.put_all(&[&b"0"[..]; 500]).await, Ok(()));
         // The events arrive together with the reply to the put. Let the workers receive them, but
         // stop before any of them has listed the queue and claimed an item.
         sleep(ROUND_TRIP / 2).await;
@@ -191,7 +191,7 @@ async fn a_batch_of_items_sends_each_idle_worker_one_event() {
 async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     let mut fleet = Fleet::without_workers().await;
     let queue = fleet.queue(&fleet.cluster.connect().await.unwrap());
-    assert_eq!(queue.put_all(&[&b""[..]; 10]).await, Ok(Put::Done));
+    assert_eq!(queue.put_all(&[&b""[..]; 10]).await, Ok(()));
     let mut deliveries = Vec::new();
     while let Some(delivery) = queue.try_take().await.unwrap() {
         deliveries.push(delivery);
@@ -201,7 +201,7 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     // Acknowledge items while the worker waits for a new one. One item stays claimed. Otherwise the
     // server would delete the empty parent containers, and recreating them would affect the timing.
     for delivery in deliveries.drain(1..) {
-        assert_eq!(delivery.ack().await, Ok(Settled::Done));
+        assert_eq!(delivery.ack().await, Ok(()));
         sleep_secs(1).await;
     }
 
@@ -331,7 +331,7 @@ async fn no_item_waits_for_a_worker_that_is_not_polled() {
 
     assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY);
 
-    assert_eq!(queue.put(b"last").await, Ok(Put::Done));
+    assert_eq!(queue.put(b"last").await, Ok(()));
     assert_eq!(timeout(SECOND, unpolled_take).await.unwrap().unwrap().item().data(), "last");
 }
 
@@ -415,14 +415,14 @@ async fn only_the_winner_transfers_the_data_of_an_item() {
         }
         sleep_secs(1).await;
 
-        assert_eq!(fleet.queue(&fleet.producer).put(&[0; 100_000]).await, Ok(Put::Done));
+        assert_eq!(fleet.queue(&fleet.producer).put(&[0; 100_000]).await, Ok(()));
         let delivery = takes.join_next().await.unwrap().unwrap();
         sleep_secs(1).await;
 
         let metrics = client.metrics();
         assert_eq!((metrics.bytes_received + metrics.bytes_sent) / 100_000, data_transfers, "{delivery_count:?}");
         assert_eq!(delivery.count(), delivery_count);
-        assert_eq!(delivery.ack().await, Ok(Settled::Done));
+        assert_eq!(delivery.ack().await, Ok(()));
     }
 }
 

@@ -70,7 +70,7 @@ async fn only_a_client_that_will_not_connect_again_shows_as_ended() {
     tokio::time::sleep(Duration::from_secs(60)).await;
 
     assert_eq!([&renewing, &ending].map(|client| scrape(client)["zk_ended"]), [0.0, 1.0]);
-    renewing.close().await;
+    renewing.close().await.unwrap();
     assert_eq!(scrape(&renewing)["zk_ended"], 1.0);
 }
 
@@ -99,7 +99,7 @@ async fn several_clients_share_a_page_with_escaped_labels() {
     let first = cluster.connect().await.unwrap();
     let second = cluster.connect().await.unwrap();
     first.get_data("/").await.unwrap();
-    second.close().await;
+    second.close().await.unwrap();
 
     let mut page = PrometheusPage::new();
     page.add(&[("zone", "süd"), ("client", "a")], first.metrics()).unwrap();

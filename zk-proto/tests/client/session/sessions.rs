@@ -15,7 +15,7 @@ use crate::prelude::*;
 const NEXT_SESSION: SessionId = SessionId(0x99);
 
 fn ended(end: End, sent: Sent) -> Error {
-    Error::Ended { end, sent }
+    ErrorKind::Ended { end, sent }.into()
 }
 
 #[test]
@@ -43,14 +43,14 @@ fn an_expired_session_is_followed_by_a_new_one() {
     let mut states = client.states();
     expect_ready(states.next());
     let chrooted = client.chroot("/below").unwrap();
-    let mut sent = server.start(client.get_data("/sent").resend());
+    let mut sent = server.start(client.get_data("/sent"));
     server.disconnect();
     let mut unsent = ManualTask::pending(client.get_data("/unsent"));
 
     server.dial();
     server.accept_session(SessionId(0), Duration::ZERO);
 
-    // `resend` carries a request over to a new connection, but not to a new session.
+    // A read is resent on a new connection, but not in a new session.
     assert_eq!(sent.result(), Err(ended(End::Expired, Sent::Perhaps)));
     assert_eq!(unsent.result(), Err(ended(End::Expired, Sent::No)));
     let mut later = ManualTask::pending(chrooted.get_data("/later"));
@@ -99,7 +99,7 @@ fn a_session_that_is_being_closed_is_not_renewed() {
     server.disconnect();
     server.run_until_idle();
 
-    closed.result();
+    assert_eq!(closed.result(), Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
     assert!(matches!(server.driver.wants(), Wants::Nothing(_)));
 }
 
@@ -171,7 +171,8 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     config.link_timeout = Some(Duration::from_secs(100));
     let builder = Builder::from_config(config).with_runtime(runtime.clone()).connect_timeout(Duration::from_secs(5));
     let mut connecting = ManualTask::pending(builder.connect());
-    let mut driver = runtime.take_driver();
+    // Only guards read the clock.
+    let mut driver = runtime.take_driver().with_clock(|| zk_proto::Instant::ORIGIN);
     let mut time = zk_proto::Instant::ORIGIN;
     let mut refused = Vec::new();
 
@@ -188,7 +189,8 @@ fn failing_to_connect_names_the_cause_for_each_server() {
     driver.handle_timeout(time);
     driver.handle_timeout(zk_proto::Instant::ORIGIN + Duration::from_secs(6));
 
-    let Err(Error::Connect(failure)) = connecting.result() else { panic!("expected a connect error") };
+    let error = connecting.result().unwrap_err();
+    let ErrorKind::Connect(failure) = error.kind() else { panic!("{error}") };
     assert_eq!(failure.servers.len(), 3);
     for (server, cause) in &failure.servers {
         let was_refused = refused.iter().any(|refused| refused.same_place(server));
@@ -250,16 +252,16 @@ fn a_state_prints_in_words_and_says_whether_it_is_connected() {
 /// *origin*: the time on that other clock when the driver's clock was zero.
 #[test]
 fn times_convert_once_the_driver_has_an_origin() {
-    let (mut server, client) = ScriptedServer::connected();
-    let valid_until = client.valid_until().unwrap();
+    let (client, mut driver) = Builder::from_config(config()).build([7; 32]);
+    let time = zk_proto::Instant::ORIGIN + SECOND;
     let origin = std::time::Instant::now();
-    assert_eq!(client.to_clock::<std::time::Instant>(valid_until), None);
+    assert_eq!(client.to_clock::<std::time::Instant>(time), None);
 
-    server.driver.set_origin(origin);
+    driver.set_origin(origin);
 
-    assert_eq!(client.to_clock(valid_until), Some(origin + Duration::from_nanos(valid_until.as_nanos())));
+    assert_eq!(client.to_clock(time), Some(origin + SECOND));
     // Each clock type needs its own origin, and `SystemTime` has none.
-    assert_eq!(client.to_clock::<SystemTime>(valid_until), None);
+    assert_eq!(client.to_clock::<SystemTime>(time), None);
 }
 
 #[test]
@@ -270,7 +272,7 @@ fn each_client_reports_the_cause_of_its_own_expiry() {
     assert_eq!(server.driver.wants(), Wants::Nothing(End::Expired));
     assert_eq!(expect_ready(client.sleep(TIMEOUT)), Err(ended(End::Expired, Sent::No)));
     // A later `close` must not replace the expiry in errors, or as the cause.
-    expect_ready(client.close());
+    assert_eq!(expect_ready(client.close()), Ok(()));
     let error = expect_ready(client.exists("/")).unwrap_err();
 
     // The second client's session expires because its program has stalled.
@@ -281,7 +283,10 @@ fn each_client_reports_the_cause_of_its_own_expiry() {
     stalled.accept_session(SESSION, Duration::ZERO);
 
     // The second loss changes neither the first client's error message nor its cause.
-    assert_eq!(error.to_string(), "session expired; the request was not sent; `Client::last_loss` returns the cause");
+    assert_eq!(
+        error.to_string(),
+        r#"exists "/": session expired; the request was not sent; `Client::last_loss` returns the cause"#
+    );
     let causes = [client, other].map(|client| client.last_loss().unwrap().cause.name());
     assert_eq!(causes, ["ended-by-server", "program-stalled"]);
 }
@@ -327,7 +332,8 @@ fn connect_says_that_its_driver_has_stopped() {
 
     drop(runtime.take_driver());
 
-    let Err(Error::Connect(failure)) = connecting.result() else { panic!("expected a connect error") };
+    let error = connecting.result().unwrap_err();
+    let ErrorKind::Connect(failure) = error.kind() else { panic!("{error}") };
     assert!(failure.to_string().ends_with("cause: the program dropped the client's driver"), "{failure}");
 }
 
@@ -372,7 +378,7 @@ fn close_reconnects_only_for_ephemeral_nodes_and_queued_writes() {
                 if has_write {
                     drop(env.client.create("/last", b"").send());
                 }
-                timed(&env, env.client.close()).await
+                timed(&env, async { assert_eq!(env.client.close().await.is_ok(), has_node || has_write) }).await
             };
 
             let (took, ()) = zip(close, env.while_disconnected(env.sleep_ms(1_500))).await;

@@ -75,5 +75,8 @@ pub(crate) async fn use_up_numbers(env: &TestEnv, parent: &'static str) {
 
 #[track_caller]
 pub(crate) fn assert_too_high(error: &Error, expected_parent: &str) {
-    assert!(matches!(error, Error::SequenceTooHigh { parent, .. } if **parent == *expected_parent), "{error}");
+    assert!(
+        matches!(error.kind(), ErrorKind::SequenceTooHigh { parent, .. } if **parent == *expected_parent),
+        "{error}"
+    );
 }

@@ -205,20 +205,6 @@ fn node_refusals(op: OpCode) -> &'static [ErrorCode] {
     }
 }
 
-/// Returns the client's [`Error`], which a recipe may have wrapped in its own error type.
-fn client_error<'a>(error: &'a (dyn StdError + 'static)) -> Option<&'a Error> {
-    if let Some(EpochError::Client(error)) = error.downcast_ref() {
-        return Some(error);
-    }
-    if let Some(NumberError::Client(error)) = error.downcast_ref() {
-        return Some(error);
-    }
-    if let Some(SemaphoreError::Client(error)) = error.downcast_ref() {
-        return Some(error);
-    }
-    error.downcast_ref()
-}
-
 impl TestEnv {
     /// Returns the value of a call, or `None` if an injected refusal or session expiry made it
     /// fail. Panics on any other error. That includes `ThrottledOp`, which recipes must retry.
@@ -233,6 +219,16 @@ impl TestEnv {
         }
     }
 
+    /// As [`ok_unless_injected`](Self::ok_unless_injected), for a write whose outcome a disconnect
+    /// can leave unknown. `None` thus does not mean that nothing was applied.
+    #[track_caller]
+    pub(crate) fn ok_unless_injected_or_lost<T>(&self, result: Result<T, Error>) -> Option<T> {
+        match result {
+            Err(error) if *error.kind() == ErrorKind::Lost && self.has_lost_connection() => None,
+            result => self.ok_unless_injected(result),
+        }
+    }
+
     /// Panics unless an injected refusal or session expiry explains `error`.
     #[track_caller]
     pub(crate) fn expect_injected_error(&self, error: &(dyn StdError + 'static)) {
@@ -242,11 +238,12 @@ impl TestEnv {
                 Fault::Refuse(code) | Fault::RefuseEntry(_, code) => error.code() == Some(*code),
                 Fault::StopAnswering => false,
                 Fault::Disconnect(_) => {
-                    self.has_lost_session() && matches!(error, Error::Ended { .. } | Error::SessionChanged)
+                    self.has_lost_session()
+                        && matches!(error.kind(), ErrorKind::Ended { .. } | ErrorKind::SessionChanged)
                 }
             })
         };
-        assert!(client_error(error).is_some_and(is_injected), "{error:?}");
+        assert!(error.downcast_ref().is_some_and(is_injected), "{error:?}");
     }
 
     /// Returns whether the client must be able to find out if its write was applied. That holds

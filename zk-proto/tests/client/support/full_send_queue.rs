@@ -19,11 +19,11 @@ pub(crate) fn with_full_send_queue(script: impl AsyncFnOnce(&TestEnv)) {
             env.limit_replies_per_second(50);
             let _load: Vec<_> = (0..3 * MAX_REQUESTS).map(|_| read_for_ever(&env)).collect();
             env.sleep_ms(100).await;
-            assert_eq!(env.client.exists("/").send().await, Err(Error::Full));
+            assert_eq!(env.client.exists("/").send().await, Err(ErrorKind::Full.into()));
 
             script(&env).await;
 
-            assert_eq!(env.client.exists("/").send().await, Err(Error::Full));
+            assert_eq!(env.client.exists("/").send().await, Err(ErrorKind::Full.into()));
         },
     );
 }

@@ -90,7 +90,8 @@ impl TestEnv {
     }
 
     /// Returns the output of `future`, or `None` if it takes longer than `millis`.
-    pub(crate) async fn timeout_ms<T>(&self, millis: u64, future: impl Future<Output = T>) -> Option<T> {
-        self.other_client.timeout(Duration::from_millis(millis), future).await.ok()
+    pub(crate) async fn timeout_ms<T>(&self, millis: u64, future: impl IntoFuture<Output = T>) -> Option<T> {
+        let output = async { Ok::<_, Error>(future.await) };
+        self.other_client.timeout(Duration::from_millis(millis), output).await.ok()
     }
 }

@@ -15,7 +15,7 @@ pub(crate) use smol::future::{poll_once, zip};
 pub(crate) use zk_proto::{
     AuthInfo, Config, Machine, SessionId, Wants,
     acl::Perms,
-    client::{Builder, Client, Error, OnExpiry, ResponseFuture},
+    client::{Builder, Client, Error, ErrorKind, OnExpiry, ResponseFuture},
     code::{AddWatchMode, ErrorCode, EventType, OpCode},
     recipes::*,
     record::{Acl, Create2Response, ErrorResponse, ExistsResponse, Stat},

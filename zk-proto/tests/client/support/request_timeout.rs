@@ -11,7 +11,7 @@ use crate::prelude::*;
 pub(crate) const LIMIT: Duration = Duration::from_millis(500);
 /// The timeout of a request that was certainly not applied. `Sent::No` covers both a request that
 /// was never sent, and one that the server refused as throttled.
-pub(crate) const NOT_APPLIED: Error = Error::TimedOut { sent: Sent::No };
+pub(crate) const NOT_APPLIED: ErrorKind = ErrorKind::TimedOut { sent: Sent::No };
 
 pub(crate) fn with_request_timeout(builder: Builder) -> Builder {
     builder.request_timeout(LIMIT)
@@ -34,8 +34,8 @@ pub(crate) async fn assert_duration<T>(env: &TestEnv, expected: Duration, call: 
 /// so it reports `Sent::Perhaps` even if the client was disconnected throughout.
 macro_rules! assert_time_out {
     ($env:expr, $($call:expr),+ $(,)?) => {$(
-        let error = assert_duration($env, LIMIT, Box::pin($call)).await.err().map(|error| error.to_string());
-        assert_eq!(error, Some(Error::TimedOut { sent: Sent::Perhaps }.to_string()), stringify!($call));
+        let error = assert_duration($env, LIMIT, Box::pin($call)).await.err();
+        assert_eq!(error, Some(ErrorKind::TimedOut { sent: Sent::Perhaps }.into()), stringify!($call));
     )+};
 }
 pub(crate) use assert_time_out;

@@ -17,13 +17,13 @@ use std::{
 use bytes::Bytes;
 use zk_proto::{
     Config, Instant, Machine, SessionId, Zxid,
-    client::{Builder, Client, Driver, Runtime},
+    client::{Builder, Client, ClockedDriver, Driver, Runtime},
     code::{ErrorCode, EventType, OpCode},
     record::{ConnectRequest, ConnectResponse, GetDataResponse, ReplyHeader, RequestHeader, Stat},
     wire::{Decoder, Encoder, Jute},
 };
 
-use super::network::{Frame, Link};
+use super::network::{Clock, Frame, Link};
 
 pub(crate) use super::network::io::TIMEOUT;
 
@@ -50,8 +50,10 @@ impl ReceivedRequest {
 ///
 /// The test sees each request, and chooses its reply.
 pub(crate) struct ScriptedServer {
-    pub(crate) driver: Driver,
+    pub(crate) driver: ClockedDriver,
     pub(crate) now: Instant,
+    /// What the client reads as the time. It catches up with `now` when the driver runs.
+    clock: Clock,
     /// The waker of the driver's task.
     pub(crate) driver_wakes: Arc<WakeCounter>,
     link: Link,
@@ -87,9 +89,11 @@ impl ScriptedServer {
     pub(crate) fn with_builder(builder: Builder) -> (Self, Client) {
         let random_seed = [7; 32];
         let (client, driver) = builder.build(random_seed);
+        let clock = Clock::new(Instant::from_nanos(1));
         let server = Self {
-            driver,
-            now: Instant::from_nanos(1),
+            driver: clock.lend_to(driver),
+            now: clock.get(),
+            clock,
             driver_wakes: Arc::default(),
             link: Link::default(),
             handshake: None,
@@ -147,6 +151,7 @@ impl ScriptedServer {
 
     /// Runs the driver until it has no work left, and collects its requests. No time passes.
     pub(crate) fn run_until_idle(&mut self) {
+        self.clock.set(self.now);
         for _ in 0..1000 {
             self.link.open_or_close_as_wanted(&mut self.driver, self.now);
             self.link.transmit(&mut self.driver, self.now);
@@ -194,6 +199,7 @@ impl ScriptedServer {
 
     /// Delivers everything that the server has sent, in one read.
     pub(crate) fn deliver(&mut self) {
+        self.clock.set(self.now);
         self.link.deliver_all(&mut self.driver, self.now);
     }
 

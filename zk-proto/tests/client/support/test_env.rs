@@ -13,7 +13,7 @@ use std::{
     mem,
     pin::{Pin, pin},
     rc::Rc,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -22,7 +22,7 @@ use bytes::Bytes;
 use smol::{LocalExecutor, Task};
 use zk_proto::{
     Config, Instant, Machine, Wants, Zxid,
-    client::{Builder, Client, Driver},
+    client::{Builder, Client, ClockedDriver},
     code::{ErrorCode, OpCode},
     record::Acl,
     session::State,
@@ -30,7 +30,7 @@ use zk_proto::{
 use zk_testing::server::{Options, ReadOnly, Version};
 
 use super::{
-    network::{Link, server::JournaledServer},
+    network::{Clock, Link, server::JournaledServer},
     scripted::WakeCounter,
 };
 
@@ -363,7 +363,7 @@ impl Shared {
             server: RefCell::new(JournaledServer::new(options)),
             processes: RefCell::default(),
             executor: LocalExecutor::new(),
-            now: Clock(Arc::new(Mutex::new(Instant::ORIGIN))),
+            now: Clock::new(Instant::ORIGIN),
             filter: RefCell::new(Box::new(|_, _| None)),
             requests: RefCell::default(),
             faults: RefCell::default(),
@@ -384,10 +384,8 @@ impl Shared {
         let builder = Builder::from_config(config).session_timeout(Duration::from_secs(60)).read_only();
         let mut processes = self.processes.borrow_mut();
         // Each client gets a different, fixed random seed.
-        let (client, mut driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
-        let clock = self.now.clone();
-        driver.set_clock(move || clock.get());
-        processes.push(Process { driver: Some(driver), link: Link::default() });
+        let (client, driver) = configure(builder).build([u8::try_from(processes.len() + 1).unwrap(); 32]);
+        processes.push(Process { driver: Some(self.now.lend_to(driver)), link: Link::default() });
         client
     }
 
@@ -448,7 +446,7 @@ impl Shared {
 
     /// Sends a client's requests, lets the server answer, and delivers the replies. Returns whether
     /// that made progress.
-    fn exchange_frames(&self, client_index: usize, driver: &mut Driver, link: &mut Link) -> bool {
+    fn exchange_frames(&self, client_index: usize, driver: &mut ClockedDriver, link: &mut Link) -> bool {
         let mut server = self.server.borrow_mut();
         let now = self.now.get();
         let is_under_test = client_index == 0;
@@ -482,7 +480,7 @@ impl Shared {
     }
 
     /// Returns whether a frame was delivered.
-    fn deliver_frame_if_due(&self, driver: &mut Driver, link: &mut Link, interval: Duration) -> bool {
+    fn deliver_frame_if_due(&self, driver: &mut ClockedDriver, link: &mut Link, interval: Duration) -> bool {
         let now = self.now.get();
         if now < self.next_reply.get() {
             return false;
@@ -505,14 +503,14 @@ impl Shared {
 
 struct Process {
     /// `None` once the test has dropped it.
-    driver: Option<Driver>,
+    driver: Option<ClockedDriver>,
     link: Link,
 }
 
 impl Process {
     /// Returns the driver unless it has ended. An ended driver is not dropped, because a user's
     /// event loop may keep it too.
-    fn running_driver(&mut self) -> Option<&mut Driver> {
+    fn running_driver(&mut self) -> Option<&mut ClockedDriver> {
         self.driver.as_mut().filter(|driver| !matches!(driver.wants(), Wants::Nothing(_)))
     }
 
@@ -543,20 +541,6 @@ impl Process {
 
 /// Chooses the fault for a request of the first client, given its index among all of them.
 type Filter = Box<dyn FnMut(usize, &Request) -> Option<Fault>>;
-
-/// The virtual time, which clients can read too.
-#[derive(Clone)]
-struct Clock(Arc<Mutex<Instant>>);
-
-impl Clock {
-    fn get(&self) -> Instant {
-        *self.0.lock().unwrap()
-    }
-
-    fn set(&self, now: Instant) {
-        *self.0.lock().unwrap() = now;
-    }
-}
 
 /// Prints the injected faults and the first 100 requests when a test fails.
 struct ReportOnPanic(Rc<Shared>);

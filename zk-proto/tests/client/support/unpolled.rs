@@ -81,8 +81,7 @@ impl Hold {
     }
 
     pub(crate) async fn assert_finishes<F: IntoFuture>(self, env: &TestEnv, what: &str, future: F) -> F::Output {
-        let limited = env.other_client.timeout(90 * SECOND, future);
-        limited.await.unwrap_or_else(|_| panic!("{what} hangs: {self:?}"))
+        env.timeout_ms(90_000, future).await.unwrap_or_else(|| panic!("{what} hangs: {self:?}"))
     }
 
     /// Asserts that the client can still read, write and lock. Then closes it.
@@ -93,6 +92,6 @@ impl Hold {
         let lock = Lock::new(client, "/unrelated").unwrap().acl(&Acl::open());
         let guard = self.assert_finishes(env, "an acquire", lock.acquire()).await.unwrap();
         self.assert_finishes(env, "a release", guard.release()).await.unwrap();
-        self.assert_finishes(env, "the close", client.close()).await;
+        self.assert_finishes(env, "the close", client.close()).await.unwrap();
     }
 }

@@ -2,4 +2,4 @@
 
 use crate::prelude::*;
 
-pub(crate) const ENDED: Error = Error::Ended { end: End::Closed, sent: Sent::No };
+pub(crate) const ENDED: ErrorKind = ErrorKind::Ended { end: End::Closed, sent: Sent::No };

@@ -40,7 +40,7 @@ fn a_put_warns_of_a_high_number() {
     for configure in [|queue| queue, Queue::exact] {
         assert_warns_once(async |env| {
             let queue = configure(Queue::new(&env.client, "/a").unwrap());
-            assert_eq!(queue.put(b"item").await.unwrap(), Put::Done);
+            queue.put(b"item").await.unwrap();
         });
     }
 }
@@ -49,10 +49,10 @@ fn a_put_warns_of_a_high_number() {
 fn a_requeue_warns_of_a_high_number() {
     record_recipes(async |env, recorder| {
         let queue = WorkQueue::new(&env.client, "/a").unwrap().layout(WorkLayout::Curator);
-        assert_eq!(queue.put(b"item").await.unwrap(), Put::Done);
+        queue.put(b"item").await.unwrap();
         env.set_sequence("/app/a", 2_000_000_001);
 
-        assert_eq!(queue.take().await.unwrap().requeue_at_tail().await.unwrap(), Settled::Done);
+        queue.take().await.unwrap().requeue_at_tail().await.unwrap();
 
         assert_eq!(recorder.take_above_debug(&env).await, [WARNING]);
     });

@@ -24,8 +24,8 @@ async fn create_queue(env: &TestEnv, path: &str, acl: &[Acl]) {
 
 async fn divert_items(queue: &WorkQueue, count: usize) {
     for _ in 0..count {
-        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
-        assert_eq!(queue.take().await.unwrap().divert().await, Ok(Settled::Done));
+        assert_eq!(queue.put(b"item").await, Ok(()));
+        assert_eq!(queue.take().await.unwrap().divert().await, Ok(()));
     }
 }
 
@@ -74,11 +74,11 @@ fn an_item_that_runs_out_of_attempts_warns_even_if_the_client_closes_at_once() {
     record_recipes(async |env, recorder| {
         create_queue(&env, "/q", &private()).await;
         let queue = WorkQueue::new(&env.client, "/q").unwrap().divert_after(1);
-        assert_eq!(queue.put(b"item").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"item").await, Ok(()));
         queue.take().await.unwrap().nack().await.unwrap();
 
         assert!(queue.try_take().await.unwrap().is_none());
-        env.client.close().await;
+        env.client.close().await.unwrap();
 
         assert_eq!(recorder.take_above_debug(&env).await, [WARNING]);
     });

@@ -50,7 +50,7 @@ fn a_candidate_that_leads_outside_lead_for_a_session_timeout_warns_once() {
 fn a_candidate_whose_lead_was_cancelled_while_it_waited_warns_after_it_wins() {
     record_recipes(async |env, recorder| {
         let rival = LeaderLatch::new(&env.other_client, "/app/a").unwrap().campaign();
-        rival.gained().await.unwrap();
+        _ = rival.gained().await.unwrap();
         let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         assert!(poll_once(candidate.lead(async |_| ())).await.is_none());
         env.sleep_ms(3 * SESSION_MILLIS).await;
@@ -70,7 +70,7 @@ fn candidates_that_are_used_correctly_do_not_warn() {
         let without_lead = campaign("/without-lead");
         let withdrawn = campaign("/withdrawn");
         lead_once(&withdrawn).await;
-        withdrawn.gained().await.unwrap();
+        _ = withdrawn.gained().await.unwrap();
         withdrawn.withdraw();
         let with_long_job = campaign("/long-job");
         let mut long_job = Box::pin(with_long_job.lead(|_| pending::<()>()));
@@ -94,7 +94,7 @@ fn an_idle_leader_is_counted_in_each_term_until_it_works_or_leaves() {
         let idle_leaders = || env.client.metrics().idle_leaders;
         let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
         lead_once(&candidate).await;
-        candidate.gained().await.unwrap();
+        _ = candidate.gained().await.unwrap();
 
         env.sleep_ms(SESSION_MILLIS - 1).await;
         assert_eq!(idle_leaders(), 0);

@@ -11,7 +11,7 @@ async fn pause(env: &TestEnv) {
 
 async fn take_an_item(client: &Client) -> Delivery {
     let queue = WorkQueue::new(client, "/a").unwrap();
-    assert_eq!(queue.put(b"").await, Ok(Put::Done));
+    assert_eq!(queue.put(b"").await, Ok(()));
     queue.take().await.unwrap()
 }
 
@@ -45,7 +45,7 @@ fn assert_one_loss_after_a_pause<H>(
                 Reaction::Keep => {}
                 Reaction::Drop => drop(holder),
                 Reaction::Release => release(holder).await,
-                Reaction::Close => _ = env.client.close().await,
+                Reaction::Close => env.client.close().await.unwrap(),
             }
             env.wait_for_retries().await;
 
@@ -82,7 +82,7 @@ fn a_claim_that_its_worker_finds_lost_is_logged_once() {
         "lock lost",
         take_an_item,
         async |delivery| delivery.status() != LockStatus::Held,
-        async |delivery| assert_eq!(delivery.ack().await, Ok(Settled::Done)),
+        async |delivery| assert_eq!(delivery.ack().await, Ok(())),
     );
 }
 
@@ -90,7 +90,7 @@ fn a_claim_that_its_worker_finds_lost_is_logged_once() {
 fn a_term_that_its_leader_finds_lost_is_not_logged_as_given_up() {
     let lead = async |client: &Client| {
         let candidate = LeaderLatch::new(client, "/a").unwrap().campaign();
-        candidate.gained().await.unwrap();
+        _ = candidate.gained().await.unwrap();
         candidate
     };
     assert_one_loss_after_a_pause(
@@ -105,7 +105,7 @@ fn a_term_that_its_leader_finds_lost_is_not_logged_as_given_up() {
 fn a_leader_that_has_recovered_from_a_loss_gives_up_without_a_warning() {
     record_recipes(async |env, recorder| {
         let candidate = LeaderLatch::new(&env.client, "/a").unwrap().campaign();
-        let term = candidate.gained().await.unwrap();
+        let term = candidate.gained().await.unwrap().clone();
         pause(&env).await;
         assert!(!candidate.is_leading());
         env.wait_for_retries().await;
@@ -138,7 +138,7 @@ fn a_claim_that_an_ack_finds_lost_is_logged_once() {
                     env.wait_for_retries().await;
                 }
 
-                assert_eq!(delivery.ack().await, Ok(Settled::ClaimLost));
+                assert_eq!(delivery.ack().await, Err(ErrorKind::NotHeld.into()));
 
                 env.wait_for_retries().await;
                 recorder.assert_one_warning(&["lock lost", cause]);
@@ -189,7 +189,7 @@ fn a_candidate_gains_leadership_only_once_its_node_is_confirmed() {
             assert_eq!(recorder.take_matching("leadership"), [""; 0]);
 
             env.clear_fault_filter();
-            candidate.gained().await.unwrap();
+            _ = candidate.gained().await.unwrap();
             if on_suspend != OnSuspend::GiveUpNow {
                 // The guard's status changes twice, but the candidate keeps leading.
                 env.while_disconnected(env.sleep_ms(10)).await;

@@ -95,9 +95,9 @@ fn an_unreadable_item_that_stops_a_work_queue_is_logged_once_with_its_path() {
         record_recipes(async |env, recorder| {
             let queue = WorkQueue::new(&env.client, "/a").unwrap();
             let queue = if counts_claims { queue.divert_after(3) } else { queue };
-            _ = queue.put(b"old").await.unwrap();
+            queue.put(b"old").await.unwrap();
             let item = format!("/app/a/entries/{}", env.children("/app/a/entries")[0]);
-            _ = queue.put(b"new").await.unwrap();
+            queue.put(b"new").await.unwrap();
             deny(&env, &item).await;
 
             for _ in 0..3 {
@@ -113,7 +113,7 @@ fn an_unreadable_item_that_stops_a_work_queue_is_logged_once_with_its_path() {
 fn an_unreadable_item_that_stops_a_plain_queue_is_logged_with_its_path() {
     record_recipes(async |env, recorder| {
         let queue = Queue::new(&env.client, "/a").unwrap();
-        _ = queue.put(b"old").await.unwrap();
+        queue.put(b"old").await.unwrap();
         let item = format!("/app/a/{}", env.children("/app/a")[0]);
         deny(&env, &item).await;
 
@@ -127,7 +127,7 @@ fn an_unreadable_item_that_stops_a_plain_queue_is_logged_with_its_path() {
 fn a_claim_that_its_parent_denies_does_not_blame_the_item() {
     record_recipes(async |env, recorder| {
         let queue = WorkQueue::new(&env.client, "/a").unwrap();
-        _ = queue.put(b"").await.unwrap();
+        queue.put(b"").await.unwrap();
         ensure_path(&env.other_client, "/app/a/taken", None).await.unwrap();
         env.other_client.set_acl("/app/a/taken", &Acl::read_only()).await.unwrap();
 

@@ -43,7 +43,7 @@ fn a_refused_recursive_delete_names_the_node() {
             ensure_path(&env.other_client, "/app/a/b/c", None).await.unwrap();
             env.forbid("/app/a/b", missing).await;
 
-            assert_eq!(delete_recursive(&env.client, "/a").await, Err(Error::Server(ErrorCode::NoAuth)));
+            assert_eq!(delete_recursive(&env.client, "/a").await, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
 
             recorder.assert_one_warning(&["request refused", request]);
         });
@@ -80,7 +80,7 @@ fn a_transaction_without_permission_to_create_warns_only_if_it_writes() {
         env.forbid("/app", Perms::CREATE).await;
 
         let read = async |nodes: &mut Transaction| Ok((nodes.read("/a").await?, nodes.read("/b").await?));
-        assert_eq!(transact(&env.client, RetryPolicy::default(), read).await, Ok(Outcome::Applied((None, None))));
+        assert_eq!(transact(&env.client, RetryPolicy::default(), read).await, Ok((None, None)));
         assert_eq!(recorder.take_above_debug(&env).await, [""; 0]);
 
         let write = async |nodes: &mut Transaction| nodes.write("/a", "");
@@ -93,7 +93,7 @@ fn a_transaction_without_permission_to_create_warns_only_if_it_writes() {
 fn counting_a_queue_that_cannot_be_listed_does_not_warn() {
     record_recipes(async |env, recorder| {
         let queue = Queue::new(&env.client, "/a").unwrap();
-        assert_eq!(queue.put(b"").await, Ok(Put::Done));
+        assert_eq!(queue.put(b"").await, Ok(()));
         env.refuse_all(&[OpCode::GetChildren, OpCode::GetChildren2], ErrorCode::NoAuth);
 
         assert_eq!(queue.len().await, Ok(1));
@@ -109,7 +109,7 @@ fn ensuring_a_path_with_an_invalid_acl_warns() {
         // The client has no identity that this ACL could name.
         let result = ensure_path(&env.client, "/a", Some(&Acl::creator_all())).await;
 
-        assert_eq!(result, Err(Error::Server(ErrorCode::InvalidAcl)));
+        assert_eq!(result, Err(ErrorKind::Server(ErrorCode::InvalidAcl).into()));
         recorder.assert_one_warning(&["request refused", r#"path="/app/a""#]);
     });
 }

@@ -92,7 +92,7 @@ fn assert_end_is_logged_as(expected: &str, end: impl AsyncFnOnce(&TestEnv)) {
 
 #[test]
 fn a_close_that_a_server_has_confirmed_is_logged_as_closed() {
-    assert_end_is_logged_as("INFO session closed session=", async |env| env.client.close().await);
+    assert_end_is_logged_as("INFO session closed session=", async |env| env.client.close().await.unwrap());
     // The next server reports that the session is over.
     assert_end_is_logged_as("INFO session closed session=", async |env| {
         env.cut_network();
@@ -100,7 +100,7 @@ fn a_close_that_a_server_has_confirmed_is_logged_as_closed() {
         env.expire(&env.client);
         let closed = env.client.close();
         env.heal_network();
-        closed.await;
+        closed.await.unwrap();
     });
 }
 
@@ -108,7 +108,8 @@ fn a_close_that_a_server_has_confirmed_is_logged_as_closed() {
 fn a_close_that_no_server_has_confirmed_is_not_logged_as_closed() {
     assert_end_is_logged_as(UNCONFIRMED_CLOSE, async |env| {
         env.cut_network();
-        env.client.close().await;
+        let incomplete = ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false };
+        assert_eq!(env.client.close().await, Err(incomplete.into()));
     });
     // As when `main` returns: the last client starts to close, and the runtime drops the driver.
     assert_end_is_logged_as(UNCONFIRMED_CLOSE, async |env| {
@@ -169,7 +170,7 @@ fn an_undeleted_receipt_is_traced_with_its_path() {
         run(async |env| {
             env.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
 
-            assert_eq!(Queue::new(&env.client, "/q").unwrap().exact().put(b"item").await, Ok(Put::Done));
+            assert_eq!(Queue::new(&env.client, "/q").unwrap().exact().put(b"item").await, Ok(()));
             env.wait_for_retries().await;
 
             let receipt = &env.ephemerals()[0];
@@ -326,7 +327,7 @@ fn a_healthy_client_logs_only_debug_events_between_connect_and_close() {
                 let _cache = TreeCache::new(client, "/").unwrap();
                 let _member = Group::new(client, "/group").unwrap().join("me", b"").unwrap();
                 let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
-                let (_, mut watcher) = client.exists("/a").watch().await.unwrap();
+                let (_, watcher) = client.exists("/a").watch().await.unwrap();
                 client.create("/a", b"").await.unwrap();
                 client.create("/a", b"").await.unwrap_err();
                 watcher.changed().await.unwrap();

@@ -73,7 +73,7 @@ fn each_map_warns_of_five_rejected_entries_a_minute() {
 
         let view = SharedMap::new(&env.client, "/a", FromJson::<u32>::new()).unwrap().ready().await.unwrap();
 
-        assert_eq!(view.rejected().count(), 20);
+        assert_eq!(view.iter().filter(|(_, value)| value.is_err()).count(), 20);
         assert_eq!(recorder.take_matching("value rejected").len(), 5);
 
         env.client.create("/b/entry", DATA).parents().await.unwrap();
@@ -90,7 +90,7 @@ fn a_directory_warns_once_of_data_that_is_not_an_instance() {
         let directory = Discovery::new(&env.client, "/").unwrap().directory("a").unwrap();
 
         for _ in 0..3 {
-            assert!(directory.synced().await.unwrap().is_empty());
+            assert!(directory.synced().await.unwrap().iter().all(|instance| instance.is_err()));
             env.client.set_data("/a/other", DATA).await.unwrap();
             env.sleep_ms(61_000).await;
         }

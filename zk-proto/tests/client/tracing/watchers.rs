@@ -1,7 +1,4 @@
-//! The warning and the metric for a watcher that drops its unread events, and the warning about a
-//! loop over a one-shot watcher.
-
-use zk_proto::{client::Watcher, session::WatchedEventKind};
+//! The warning and the metric for a watcher that drops its unread events.
 
 use super::{Recorder, with_recorder};
 use crate::prelude::*;
@@ -32,7 +29,7 @@ fn each_overflow_is_counted_and_the_first_of_a_watcher_is_logged() {
         assert_eq!(recorder.take_matching("watcher"), [""; 0]);
 
         write(&env, "/app/routes", 1).await;
-        assert_eq!(watcher.changed().await.unwrap().kind, WatchedEventKind::Resync);
+        assert_eq!(watcher.recv().await, Err(ErrorKind::Resync.into()));
         assert_eq!(client.metrics().watcher_overflows, 1);
         let advice = "read the nodes again on `Resync`, or use a cache";
         assert_eq!(
@@ -53,7 +50,7 @@ fn a_resync_after_a_reconnect_is_no_overflow() {
         let mut watcher = env.client.add_watch("/a", AddWatchMode::Persistent).await.unwrap();
         env.drop_connection().await;
 
-        assert_eq!(watcher.changed().await.unwrap().kind, WatchedEventKind::Resync);
+        assert_eq!(watcher.recv().await, Err(ErrorKind::Resync.into()));
         assert_eq!(env.client.metrics().watcher_overflows, 0);
         assert_eq!(recorder.take_matching("watcher"), [""; 0]);
     });
@@ -65,7 +62,7 @@ fn the_watchers_of_recipes_are_neither_counted_nor_logged() {
         let producer = Queue::new(&env.other_client, "/a").unwrap();
         let put_items = async |count| {
             for _ in 0..count {
-                producer.put(b"item").await.unwrap().into_result().unwrap();
+                producer.put(b"item").await.unwrap();
             }
         };
         put_items(30).await;
@@ -86,48 +83,5 @@ fn the_watchers_of_recipes_are_neither_counted_nor_logged() {
 
         assert_eq!(env.client.metrics().watcher_overflows, 0);
         assert_eq!(recorder.take_matching("watcher"), [""; 0]);
-    });
-}
-
-async fn fired_watcher(env: &TestEnv) -> Watcher {
-    let (_, _, watcher) = env.client.get_data("/").watch().await.unwrap();
-    write(env, "/", 1).await;
-    watcher
-}
-
-#[test]
-fn a_loop_over_a_one_shot_watcher_warns_once_for_each_client() {
-    const WARNING: &str =
-        "WARN `next` called on a one-shot watch that has fired; read and watch again, or use `add_watch` or a cache";
-    run_with_short_queues(async |env, recorder| {
-        *recorder.client.lock().unwrap() = Some(env.client.clone());
-        for expected in [&[WARNING][..], &[]] {
-            let mut watcher = fired_watcher(&env).await;
-
-            while watcher.next().await.is_some() {}
-
-            assert_eq!(recorder.take_matching("one-shot"), expected);
-        }
-        *recorder.client.lock().unwrap() = None;
-    });
-}
-
-#[test]
-fn other_ends_of_a_watcher_do_not_warn() {
-    run_with_short_queues(async |env, recorder| {
-        fired_watcher(&env).await.next().await.unwrap().unwrap();
-        let mut watcher = fired_watcher(&env).await;
-        while watcher.changed().await.is_ok() {}
-        assert_eq!(futures_util::StreamExt::count(fired_watcher(&env).await).await, 1);
-
-        let (_, unfired) = env.client.exists("/missing").watch().await.unwrap();
-        let persistent = env.client.add_watch("/", AddWatchMode::Persistent).await.unwrap();
-        write(&env, "/", 1).await;
-        env.client.close().await;
-        for mut watcher in [unfired, persistent] {
-            while watcher.next().await.is_some() {}
-        }
-
-        assert_eq!(recorder.take_matching("one-shot"), [""; 0]);
     });
 }

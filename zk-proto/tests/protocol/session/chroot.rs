@@ -67,7 +67,7 @@ fn several_chroots_share_a_session_and_one_watch_of_the_server() {
 }
 
 #[test]
-fn replay_uses_server_paths_and_resync_events_use_client_paths() {
+fn replay_uses_server_paths_and_each_watch_gets_a_resync() {
     let mut pair = with_chroot("/app");
     set_watch(&mut pair, &AddWatch { path: "/", mode: AddWatchMode::Persistent }, "app", None);
     set_watch(&mut pair, &AddWatch { path: "/x", mode: AddWatchMode::PersistentRecursive }, "x", Some("/other"));
@@ -80,7 +80,7 @@ fn replay_uses_server_paths_and_resync_events_use_client_paths() {
     assert_eq!(paths.recursive, ["/other/x"]);
     // The first two events report the disconnect and the reconnect. A server does not replay what a
     // persistent watch has missed, so `Resync` tells each watcher to read its nodes again.
-    assert_eq!(pair.take_events()[2..], ["app: Resync /", "x: Resync /x"]);
+    assert_eq!(pair.take_events()[2..], ["app: Resync", "x: Resync"]);
 }
 
 #[test]

@@ -153,7 +153,7 @@ mod tests {
     }
 
     /// A late write needs an unanswered handshake of the same session, between the call's start and
-    /// the refusal. Accepting any other would hide a recipe that needlessly reports `Unknown`.
+    /// the refusal. Accepting any other would hide a recipe that needlessly fails with `Lost`.
     #[test]
     fn an_unknown_outcome_needs_an_unanswered_handshake_before_the_refusal() {
         struct Case {

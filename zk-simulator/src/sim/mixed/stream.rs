@@ -6,7 +6,7 @@
 //! at none.
 //!
 //! A watch misses the changes during a disconnect, so the application must read the nodes again. A
-//! *resync* lasts from the client's `Resync` event until that read. Afterwards, the watch only has
+//! *resync* lasts from the client's `Resync` error until that read. Afterwards, the watch only has
 //! to report the changes that are newer than the read.
 
 use std::collections::BTreeSet;

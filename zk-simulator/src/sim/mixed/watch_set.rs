@@ -8,12 +8,12 @@
 //! their events.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 
 use zk_proto::{
     Chroot, SessionId, Zxid,
-    client::{Client, WatchEnd, Watcher},
+    client::{Client, Error, ErrorKind, OneShotWatcher, WatchEnd, Watcher},
     record::Stat,
     session::{WatchedEvent, WatchedEventKind},
 };
@@ -58,7 +58,7 @@ impl KnownState {
     }
 
     /// Returns whether the client is up to date with `node`, the committed state. With a persistent
-    /// watch, that is assumed unless the client still has to read the node after a `Resync` event.
+    /// watch, that is assumed unless the client still has to read the node after a `Resync` error.
     fn is_current(&self, node: Option<&NodeState>) -> bool {
         match self {
             Self::Data(mzxid) => node.is_some_and(|node| node.mzxid == *mzxid),
@@ -69,8 +69,34 @@ impl KnownState {
     }
 }
 
+pub(super) enum AnyWatcher {
+    OneShot(Pin<Box<dyn Future<Output = Result<WatchedEvent, Error>>>>),
+    Persistent(Watcher),
+}
+
+impl AnyWatcher {
+    fn poll_event(&mut self, cx: &mut Context<'_>) -> Poll<Result<WatchedEvent, Error>> {
+        match self {
+            Self::OneShot(event) => event.as_mut().poll(cx),
+            Self::Persistent(watcher) => pin!(watcher.recv()).poll(cx),
+        }
+    }
+}
+
+impl From<OneShotWatcher> for AnyWatcher {
+    fn from(watcher: OneShotWatcher) -> Self {
+        Self::OneShot(Box::pin(watcher.changed()))
+    }
+}
+
+impl From<Watcher> for AnyWatcher {
+    fn from(watcher: Watcher) -> Self {
+        Self::Persistent(watcher)
+    }
+}
+
 struct ActiveWatch {
-    watcher: Watcher,
+    watcher: AnyWatcher,
     root: Chroot,
     server_path: String,
     session: Option<SessionId>,
@@ -83,12 +109,12 @@ struct ActiveWatch {
     may_fire_for_known_change: bool,
 }
 
-/// A `Resync` event: a persistent watch may have missed changes, so the client must read again.
+/// A `Resync` error: a persistent watch may have missed changes, so the client must read again.
 #[derive(Clone, Copy)]
 pub(super) struct Resync {
     /// The key of the watch in `WatchSet::active`.
     pub(super) watch: u64,
-    /// How many such events the watch has had, this one included.
+    /// How many such errors the watch has had, this one included.
     number: u64,
 }
 
@@ -120,7 +146,7 @@ impl WatchSet {
         process: &Process,
         client: &Client,
         path: &str,
-        watcher: Watcher,
+        watcher: AnyWatcher,
         known: KnownState,
         since: Zxid,
     ) {
@@ -141,7 +167,7 @@ impl WatchSet {
         }
     }
 
-    pub(super) fn remove_oldest(&mut self) -> Option<Watcher> {
+    pub(super) fn remove_oldest(&mut self) -> Option<AnyWatcher> {
         self.active.pop_first().map(|(_, active)| active.watcher)
     }
 
@@ -152,13 +178,13 @@ impl WatchSet {
     }
 
     /// Removes all watches, and accepts no more. `poll_watches` calls this as it ends.
-    pub(super) fn close(&mut self) -> Vec<Watcher> {
+    pub(super) fn close(&mut self) -> Vec<AnyWatcher> {
         self.is_closed = true;
         self.waker = None;
         self.remove_all()
     }
 
-    pub(super) fn remove_all(&mut self) -> Vec<Watcher> {
+    pub(super) fn remove_all(&mut self) -> Vec<AnyWatcher> {
         std::mem::take(&mut self.active).into_values().map(|active| active.watcher).collect()
     }
 
@@ -169,7 +195,7 @@ impl WatchSet {
     }
 
     /// Records that the client has read the node of a persistent watch again, at `read_zxid`.
-    /// Ignores the read if the watch has had a newer `Resync` event, which needs a read of its own.
+    /// Ignores the read if the watch has had a newer `Resync` error, which needs a read of its own.
     pub(super) fn finish_resync(&mut self, resync: Resync, read_zxid: Zxid, oracle: &Oracle) {
         if let Some(ActiveWatch { known: KnownState::Persistent(checker), .. }) = self.active.get_mut(&resync.watch) {
             if checker.resyncs == resync.number {
@@ -258,7 +284,7 @@ impl WatchSet {
 
 impl ActiveWatch {
     /// Checks the events that are ready, and returns whether the watch has ended. At each `Resync`
-    /// event, calls `on_resync` with the number of such events so far.
+    /// error, calls `on_resync` with the number of such errors so far.
     fn drain_events(
         &mut self,
         process: &Process,
@@ -266,23 +292,40 @@ impl ActiveWatch {
         mut on_resync: impl FnMut(u64),
     ) -> Result<WatchStatus, Violation> {
         loop {
-            let reported = pin!(self.watcher.changed()).poll(cx);
-            let event = match reported {
+            let event = match self.watcher.poll_event(cx) {
                 Poll::Pending => return Ok(WatchStatus::Active),
                 Poll::Ready(Ok(event)) => event,
-                Poll::Ready(Err(end)) => {
-                    process.count_in(self.known.name(), end_name(end));
-                    process.note(|| format!("hears of {}: {end}", self.server_path));
-                    return Ok(WatchStatus::Ended);
+                Poll::Ready(Err(error)) => {
+                    process.count_in(self.known.name(), error_name(&error));
+                    process.note(|| format!("hears of {}: {}", self.server_path, error.kind()));
+                    if *error.kind() != ErrorKind::Resync {
+                        return Ok(WatchStatus::Ended);
+                    }
+                    on_resync(self.begin_resync(&error)?);
+                    continue;
                 }
             };
             process.count_in(self.known.name(), names::event(event.kind));
             process.note(|| format!("hears {:?} of {}", event.kind, event.path));
             process.oracle(|oracle| self.check_event(&event, oracle))?;
             // A one-shot watch ends with its first event.
-            let KnownState::Persistent(checker) = &self.known else { return Ok(WatchStatus::Ended) };
-            if event.kind == WatchedEventKind::Resync {
-                on_resync(checker.resyncs);
+            if matches!(self.watcher, AnyWatcher::OneShot(_)) {
+                return Ok(WatchStatus::Ended);
+            }
+        }
+    }
+
+    /// Checks a `Resync` error, and returns how many the watch has had.
+    fn begin_resync(&mut self, error: &Error) -> Result<u64, Violation> {
+        let is_own_path = error.path().is_some_and(|path| self.root.to_server(path) == self.server_path);
+        match &mut self.known {
+            KnownState::Persistent(checker) if is_own_path => {
+                checker.begin_resync();
+                Ok(checker.resyncs)
+            }
+            known => {
+                let what = format!("the {} watch on {} failed with: {error}", known.name(), self.server_path);
+                Err(Violation::new("events", what))
             }
         }
     }
@@ -315,14 +358,6 @@ impl ActiveWatch {
         let path = self.root.to_server(event.path.as_str()).into_owned();
         let violation = |what: String| Err(Violation::new("events", what));
         if let KnownState::Persistent(checker) = &mut self.known {
-            if event.kind == WatchedEventKind::Resync {
-                checker.begin_resync();
-                return if path == self.server_path {
-                    Ok(())
-                } else {
-                    violation(format!("the watch on {} got a Resync event for another path, {path}", self.server_path))
-                };
-            }
             return checker.check_event(event.kind, &path, event.zxid, oracle);
         }
         if path != self.server_path {
@@ -358,11 +393,11 @@ impl ActiveWatch {
     }
 }
 
-fn end_name(end: WatchEnd) -> &'static str {
-    match end {
-        WatchEnd::Session(_) => "its session is over",
-        WatchEnd::Unsupported => "unsupported",
-        WatchEnd::Fired => "fired already",
+fn error_name(error: &Error) -> &'static str {
+    match error.kind() {
+        ErrorKind::Resync => "Resync",
+        ErrorKind::Watch(WatchEnd::Session(_)) => "its session is over",
+        ErrorKind::Watch(WatchEnd::Unsupported) => "unsupported",
         _ => names::UNCLASSIFIED,
     }
 }

@@ -12,7 +12,7 @@ use std::task::{Context, Poll};
 use bytes::BytesMut;
 use zk_proto::{
     Instant,
-    client::{Driver, Io},
+    client::{ClockedDriver, Driver, Io},
 };
 
 use super::Net;
@@ -49,11 +49,11 @@ impl Drop for SimTimer {
 
 impl SimIo {
     /// Lets a driver read the clock of its process, as runtime adapters such as `zk-tokio` do.
-    pub(crate) fn install_clock(&self, driver: &mut Driver) {
+    pub(crate) fn add_clock(&self, driver: Driver) -> ClockedDriver {
         // The closure must be `Send`, so it reads an atomic copy of the time instead of `Net`.
         let now = self.net.borrow().shared_now.clone();
         let clock = self.clock;
-        driver.set_clock(move || clock.local_time(Instant::from_nanos(now.load(Ordering::Relaxed))));
+        driver.with_clock(move || clock.local_time(Instant::from_nanos(now.load(Ordering::Relaxed))))
     }
 
     /// Waits until `at` by the simulation's clock, not by that of the process.

@@ -11,11 +11,11 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use zk_proto::{
-    client::{Builder, Client, Error, OnExpiry},
+    client::{Builder, Client, Error, ErrorKind, OnExpiry},
     code::ErrorCode,
     recipes::{
-        Candidate, ElectionLayout, EpochError, LeadOutcome, LeaderLatch, LeaderObserver, Leadership, LeadershipLoss,
-        Observation, Observed, OnSuspend, Term,
+        Candidate, ElectionLayout, LeadOutcome, LeaderLatch, LeaderObserver, Leadership, LeadershipLoss, Observation,
+        Observed, OnSuspend, Term,
     },
     session::State,
 };
@@ -422,8 +422,10 @@ impl Worker<Participants> {
             5 => _ = self.count_if(candidate.proclaim(term, b"proclaimed").await.is_ok(), "proclaimed"),
             6 | 7 => match candidate.epoch(term, election.epoch).await {
                 Ok(_) => self.count("epoch"),
-                Err(EpochError::Client(error)) => _ = self.count_if(error.is_certainly_not_applied(), "epoch refused"),
-                Err(error) => self.fail("epoch", error.to_string()),
+                Err(error) if matches!(error.kind(), ErrorKind::NotAValue(_) | ErrorKind::Overflow) => {
+                    self.fail("epoch", error.to_string())
+                }
+                Err(error) => _ = self.count_if(error.is_certainly_not_applied(), "epoch refused"),
             },
             _ => {
                 let token = term.fencing_token().to_string();
@@ -450,7 +452,7 @@ impl Worker<Participants> {
                 self.act_as_leader(campaign, &term).await;
                 _ = self.sleep(length).await;
             };
-            match self.client.timeout(self.random_millis(1, 9_000), campaign.candidate.lead(work)).await {
+            match self.timeout(self.random_millis(1, 9_000), campaign.candidate.lead(work)).await {
                 Ok(Ok(LeadOutcome::Done(()))) => self.count("led to the end of the work"),
                 Ok(Ok(LeadOutcome::Lost(_))) => self.count(LOST_DURING_WORK),
                 Ok(Err(error)) if self.has_client_ended() || self.is_expected_error(campaign, &error) => return,
@@ -466,7 +468,7 @@ impl Worker<Participants> {
     /// Cancels `lead` at any moment, even while the node is being created.
     async fn lead_and_cancel(&self, campaign: &Campaign) {
         let led = cancel_after_polls(campaign.candidate.lead(|_| async {}), self.random_below(12));
-        let led = self.client.timeout(self.random_millis(1, 3_000), led).await;
+        let led = self.timeout(self.random_millis(1, 3_000), led).await;
         let was_cancelled = matches!(led, Ok(None));
         self.count_if(was_cancelled, LEAD_CANCELLED);
     }

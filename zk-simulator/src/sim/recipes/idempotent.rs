@@ -4,7 +4,12 @@
 //! A lost reply must not fail such a call. When it succeeds, the node is in the requested state,
 //! and stays so until the task's next call: no lost attempt may land later.
 
-use zk_proto::{SessionId, Zxid, client::Error, code::ErrorCode, record::Stat};
+use zk_proto::{
+    SessionId, Zxid,
+    client::{Error, ErrorKind},
+    code::ErrorCode,
+    record::Stat,
+};
 
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
@@ -113,9 +118,9 @@ impl Worker<IdempotentWrites> {
             self.is_injected_refusal(scope, error)
         } else {
             // The outcome stays unknown if the server refuses the resent write, or the read that
-            // would show whether it was applied. The call then fails with `Error::Lost`.
-            let was_refused_with = |code| self.is_injected_refusal(scope, &Error::Server(code));
-            matches!(error, Error::Lost)
+            // would show whether it was applied. The call then fails with `ErrorKind::Lost`.
+            let was_refused_with = |code| self.is_injected_refusal(scope, &ErrorKind::Server(code).into());
+            *error.kind() == ErrorKind::Lost
                 && (was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::QuotaExceeded))
         };
         if !is_explained {
@@ -159,7 +164,7 @@ impl Worker<IdempotentWrites> {
     /// Returns whether a read of the call that has just ended may have been refused, be unanswered,
     /// or have outlived `session`, in which the call began.
     fn may_have_failed_to_read(&self, scope: &CallScope, session: Option<SessionId>) -> bool {
-        let was_refused_with = |code| self.is_injected_refusal(scope, &Error::Server(code));
+        let was_refused_with = |code| self.is_injected_refusal(scope, &ErrorKind::Server(code).into());
         let was_refused = was_refused_with(ErrorCode::NoAuth) || was_refused_with(ErrorCode::ThrottledOp);
         let may_be_unanswered = !self.client.state().is_connected() || self.client.metrics().in_flight > 0;
         was_refused || may_be_unanswered || self.client.session() != session

@@ -70,6 +70,7 @@ mod task;
 mod time_leases;
 mod values;
 mod views;
+mod writes;
 
 pub use barriers::Barriers;
 pub use caches::{ChildrenCaching, NodeCaching, TreeCaching};

@@ -18,12 +18,9 @@ use std::{
 use bytes::Bytes;
 use zk_proto::{
     SessionId, Zxid,
-    client::{Error, States},
+    client::{Error, ErrorKind, States},
     code::ErrorCode,
-    recipes::{
-        AtomicNumber, Change, Effect, IdAllocator, NumberError, NumberLayout, Outcome, Reason, RetryPolicy,
-        Transaction, Update, transact,
-    },
+    recipes::{AtomicNumber, Change, Effect, IdAllocator, NumberLayout, RetryPolicy, Transaction, Update, transact},
     session::{State, WatchedEventKind},
 };
 
@@ -31,6 +28,7 @@ use super::{
     counter,
     script::{Script, Worker, check_none_left},
     task::{CancelOdds, ClientEnded, Task},
+    writes::{Cause, Reported},
 };
 use crate::sim::{
     Oracle, Rng, Violation,
@@ -190,12 +188,9 @@ impl Worker<NumberScript> {
         AtomicNumber::new(&self.client, path).expect("the path is valid")
     }
 
-    /// Checks that `error` is allowed, for example because it was injected at a path in `scope`.
-    fn check_number_error(&self, scope: &CallScope, error: &NumberError) {
-        match error {
-            NumberError::Client(error) => self.check_error(scope, error),
-            error => self.report_violation(error.to_string()),
-        }
+    /// Judges the result of a change. `None` means that its future was dropped.
+    fn judge_change<T>(&self, scope: &CallScope, result: Option<&Result<T, Error>>) -> Reported {
+        result.map_or(Reported::Dropped, |result| self.judge_write(scope, result))
     }
 
     /// Adds to a number that no other task of this process changes, and checks the outcome.
@@ -220,7 +215,7 @@ impl Worker<NumberScript> {
         let adding = number.update(|before| if declines { None } else { before.checked_add(delta) });
         let outcome = cancel_after_polls(adding, self.draw_poll_limit(CANCEL_CALL)).await;
 
-        let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
+        let reported = self.judge_change(&scope, outcome.as_ref());
         let commits = audit.check_and_count_commits(self, path, reported, effect);
         record.borrow_mut().record_outcome(delta, reported);
         self.count_addition(reported, effect, commits);
@@ -229,7 +224,7 @@ impl Worker<NumberScript> {
             self.check_unknown_is_allowed(path, retry, &scope, session);
         }
         // `counted` has the number's value before and after this addition.
-        if let Some(Ok(Outcome::Applied(counted))) = outcome {
+        if let Some(Ok(counted)) = outcome {
             let is_new = record.borrow_mut().reported_values.insert(counted.after);
             let is_valid = is_new && counted.after == counted.before + delta;
             self.require(is_valid, || {
@@ -249,7 +244,7 @@ impl Worker<NumberScript> {
             || self.allow_if(self.has_refused_resend(scope), Exception::RefusedResend)
             || self.allow_if(was_marker_hidden, Exception::UnreadableMarker);
         self.ensure(is_allowed, "exactly once", || {
-            format!("an exactly-once add to {path} returned `Unknown`, although it could have retried")
+            format!("an exactly-once add to {path} had an unknown outcome, although it could have retried")
         });
     }
 
@@ -257,11 +252,11 @@ impl Worker<NumberScript> {
         match reported {
             Reported::Applied if effect == Effect::ExactlyOnce => self.count(counter::ADDED_EXACTLY_ONCE),
             Reported::Applied => self.count(if commits > 1 { "added twice" } else { "added" }),
-            Reported::NotApplied(Reason::Declined) => self.count("not added: declined"),
-            Reported::NotApplied(_) => self.count("not added: gave up"),
+            Reported::NotApplied(Cause::Declined) => self.count("not added: declined"),
+            Reported::NotApplied(Cause::GaveUp) => self.count("not added: gave up"),
             Reported::Unknown => self.count(if commits > 0 { "unknown, and added" } else { "unknown, and not added" }),
             Reported::Dropped => self.count("change dropped"),
-            Reported::Failed => {}
+            Reported::NotApplied(Cause::Other) => {}
         }
     }
 
@@ -286,11 +281,11 @@ impl Worker<NumberScript> {
         record.borrow_mut().maybe_applied += delta;
         let scope = self.call_scope(&[NUMBERS[CONCURRENT_INDEX].path]);
         // `None` means that the addition was cancelled.
-        let outcome = self.client.timeout(limit, number.add(delta)).await.ok();
-        let reported = Reported::of(outcome.as_ref(), |error| self.check_number_error(&scope, error));
+        let outcome = self.timeout(limit, number.add(delta)).await.ok();
+        let reported = self.judge_change(&scope, outcome.as_ref());
         record.borrow_mut().record_outcome(delta, reported);
         match outcome {
-            Some(Ok(Outcome::Applied(counted))) => {
+            Some(Ok(counted)) => {
                 self.count(counter::ADDED_CONCURRENTLY);
                 let is_new =
                     (counted.before..counted.after).all(|step| record.borrow_mut().reported_values.insert(step));
@@ -299,8 +294,7 @@ impl Worker<NumberScript> {
                     format!("concurrently adding {delta} returned {counted:?}: a wrong or overlapping range")
                 });
             }
-            Some(Ok(Outcome::Unknown)) => self.count(counter::CONCURRENT_ADD_UNKNOWN),
-            Some(_) => {}
+            Some(Err(_)) => _ = self.count_if(reported == Reported::Unknown, counter::CONCURRENT_ADD_UNKNOWN),
             None => self.count("change dropped"),
         }
     }
@@ -312,7 +306,7 @@ impl Worker<NumberScript> {
                 self.count("id taken");
                 self.ensure(self.shared.ids.borrow_mut().insert(id), "ids", || format!("{id} was taken twice"));
             }
-            Some(Err(error)) => self.check_number_error(&scope, &error),
+            Some(Err(error)) => self.check_error(&scope, &error),
             None => {}
         }
     }
@@ -339,20 +333,20 @@ impl Worker<NumberScript> {
         let scope = self.call_scope(&[from, to, ABSENT]);
         let outcome = cancel_after_polls(transferring, self.draw_poll_limit(CANCEL_TRANSFER)).await;
 
-        let reported = Reported::of(outcome.as_ref(), |error| match error {
+        let reported = match &outcome {
             // `/accounts` may be missing, because `run` ignores a failure to create it.
-            Error::Server(ErrorCode::NoNode) => {}
-            error => self.check_error(&scope, error),
-        });
+            Some(result @ Err(error)) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode) => Reported::of(result),
+            outcome => self.judge_change(&scope, outcome.as_ref()),
+        };
         // One transaction writes both accounts, so it is enough to count the writes to one.
         // `transact` has no choice of effect: it must never apply a transfer twice.
         let commits = audit.check_and_count_commits(self, from, reported, Effect::AtMostOnce);
         match reported {
             Reported::Applied => self.count("transferred"),
-            Reported::NotApplied(_) => self.count("not transferred: gave up"),
+            Reported::NotApplied(Cause::GaveUp) => self.count("not transferred: gave up"),
             Reported::Unknown if commits > 0 => self.count("unknown, and transferred"),
             Reported::Unknown => self.count("unknown, and not transferred"),
-            Reported::Failed | Reported::Dropped => {}
+            Reported::NotApplied(Cause::Declined | Cause::Other) | Reported::Dropped => {}
         }
     }
 
@@ -385,16 +379,16 @@ impl Worker<NumberScript> {
         let scope = self.call_scope(&[LOG]);
         let outcome = cancel_after_polls(changing, self.draw_poll_limit(CANCEL_CALL)).await;
 
-        let reported = Reported::of(outcome.as_ref(), |error| self.check_error(&scope, error));
+        let reported = self.judge_change(&scope, outcome.as_ref());
         let commits = audit.check_and_count_commits(self, LOG, reported, effect);
         match reported {
             Reported::Applied if is_deletion => self.count("log deleted"),
             Reported::Applied => self.count(if is_unique { counter::LOGGED_WITH_UNIQUE_WRITES } else { "logged" }),
-            Reported::NotApplied(Reason::Declined) => self.count("not logged: declined"),
-            Reported::NotApplied(_) => self.count("not logged: gave up"),
+            Reported::NotApplied(Cause::Declined) => self.count("not logged: declined"),
+            Reported::NotApplied(Cause::GaveUp) => self.count("not logged: gave up"),
             Reported::Unknown if commits > 0 => self.count("unknown, and logged"),
             Reported::Unknown => self.count("unknown, and not logged"),
-            Reported::Failed | Reported::Dropped => {}
+            Reported::NotApplied(Cause::Other) | Reported::Dropped => {}
         }
     }
 }
@@ -603,7 +597,7 @@ impl NodeChanges {
             // breaks that order, and `allowed_late_effects` covers that case.
             Reported::Applied => 0,
             // This call has committed nothing, so each commit was an earlier write.
-            Reported::NotApplied(_) | Reported::Failed => self.unknown_writes.saturating_sub(commits),
+            Reported::NotApplied(_) => self.unknown_writes.saturating_sub(commits),
             // This call adds an unknown write. Each commit was that one or an earlier one.
             Reported::Unknown | Reported::Dropped => (self.unknown_writes + 1).saturating_sub(commits),
         };
@@ -639,38 +633,11 @@ impl AllowedLateEffect {
     }
 }
 
-/// The outcome that a client has reported of a change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Reported {
-    Applied,
-    NotApplied(Reason),
-    Unknown,
-    /// The call failed, which means that nothing was changed.
-    Failed,
-    /// The future was dropped before its end.
-    Dropped,
-}
-
 impl Reported {
-    /// Classifies the result of a call; `None` means that its future was dropped.
-    /// If the call has failed, `check_error` lets the workload verify that the error is allowed.
-    fn of<T, E>(outcome: Option<&Result<Outcome<T>, E>>, check_error: impl FnOnce(&E)) -> Self {
-        match outcome {
-            Some(Ok(Outcome::Applied(_))) => Self::Applied,
-            Some(Ok(Outcome::NotApplied(reason))) => Self::NotApplied(*reason),
-            Some(Ok(Outcome::Unknown)) => Self::Unknown,
-            Some(Err(error)) => {
-                check_error(error);
-                Self::Failed
-            }
-            None => Self::Dropped,
-        }
-    }
-
     fn allows_commits(self, commits: usize, effect: Effect) -> bool {
         match self {
             Self::Applied => commits == 1 || (effect == Effect::AtLeastOnce && commits > 1),
-            Self::NotApplied(_) | Self::Failed => commits == 0,
+            Self::NotApplied(_) => commits == 0,
             Self::Unknown | Self::Dropped => commits <= 1 || effect == Effect::AtLeastOnce,
         }
     }

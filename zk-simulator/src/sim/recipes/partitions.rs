@@ -13,7 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use zk_proto::{
-    client::Error,
+    client::ErrorKind,
     code::ErrorCode,
     recipes::{KeptState, LockStatus, Partition, PartitionEnd, Partitioner, Share},
 };
@@ -361,7 +361,7 @@ impl Worker<PartitionScript> {
             self.count_status_change(previous_status, status);
             previous_status = status;
             match self.timeout_up_to_ms(4_000, partition.ended()).await {
-                Err(Error::TimedOut { .. }) => {}
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => {}
                 // Any other error means that the client has ended.
                 end => return end.ok(),
             }

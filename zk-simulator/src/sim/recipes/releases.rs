@@ -13,19 +13,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use zk_proto::{
     Zxid,
-    client::Error,
+    client::{Error, ErrorKind},
     code::ErrorCode,
-    recipes::{CodecError, ConfigReleases, FollowedRelease, Outcome, Reason, ReleaseCodec, ReleaseView, Settings},
+    recipes::{CodecError, ConfigReleases, FollowedRelease, ReleaseCodec, ReleaseView, Settings},
 };
 
-use super::catch_up;
+use super::catch_up::{self, Freshness, unless_rejected};
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, Pause};
-use super::views::{Subscriber, was_compare_and_set_valid};
+use super::views::{NOT_LOADED, Subscriber, was_compare_and_set_valid};
+use super::writes::{AnonymousWrites, Cause, Reported};
 use crate::sim::check::exceptions::Exception;
 use crate::sim::check::refusal_log::CallScope;
 use crate::sim::futures::cancel_after_polls;
-use crate::sim::{Change, Oracle, Violation, report::ensure};
+use crate::sim::{Change, NodeState, Oracle, Violation, report::ensure};
 
 const PATH: &str = "/config";
 const CURRENT: &str = "/config/current";
@@ -61,10 +62,12 @@ workload! {
     script: Publications::default(),
     must_cover: [
         catch_up::CAUGHT_UP,
+        catch_up::SYNCED_AFTER_WRITE,
         "seen",
         "seen stale",
         "seen absent",
         "seen rejected, with an older value",
+        NOT_LOADED,
         "published",
         "published in several steps",
         CONDITIONAL_PUBLISH_APPLIED,
@@ -129,6 +132,8 @@ struct Publications {
     damaged: RefCell<BTreeSet<String>>,
     /// The publications that were reported as not applied, with the last transaction at that time.
     not_applied: RefCell<BTreeMap<u64, Zxid>>,
+    /// The calls that switch to a release, by its name.
+    switches: AnonymousWrites,
 }
 
 impl Script for Publications {
@@ -159,6 +164,12 @@ impl Script for Publications {
 impl Publications {
     fn is_damaged(&self, name: &str) -> bool {
         self.damaged.borrow().contains(name)
+    }
+
+    /// Returns whether a pointer names a release that subscribers must reject.
+    fn is_unusable(&self, oracle: &Oracle, pointer: Option<&NodeState>) -> bool {
+        let Some(name) = pointer.and_then(|pointer| current_release_at(oracle, pointer.mzxid)) else { return false };
+        self.is_damaged(&name) || config_of(oracle, &name).is_some_and(|config| config.number == INVALID_NUMBER)
     }
 
     /// Checks that the release that became current at `switched_at` was not reported as failed.
@@ -209,6 +220,44 @@ fn check_release_is_complete(oracle: &Oracle, name: &str) -> Result<(), Violatio
     })
 }
 
+/// A subscription to the current release.
+struct ReleaseSubscriber<'a> {
+    worker: &'a Worker<Publications>,
+    scope: &'a CallScope,
+    followed: FollowedRelease<TestConfig>,
+}
+
+impl Subscriber for ReleaseSubscriber<'_> {
+    type View = ReleaseView<TestConfig>;
+
+    fn current(&self) -> Result<Self::View, Error> {
+        self.followed.current()
+    }
+
+    async fn ready(&self) -> Result<Self::View, Error> {
+        self.followed.ready().await
+    }
+
+    async fn changed(&self, known: &Self::View) -> Result<Self::View, Error> {
+        self.followed.changed(known).await
+    }
+
+    fn check_view(&self, previous: Option<&Self::View>, view: &Self::View) {
+        self.worker.expect(self.worker.check_view(self.scope, previous, view));
+    }
+
+    /// The view must reflect the last write to the pointer, whose zxid is `set_by`. If an injected
+    /// ACL kept it from reading that release, it must also have retried the read.
+    fn is_newest(&self, view: &Self::View, oracle: &Oracle) -> bool {
+        let last_pointer_write = oracle.node(CURRENT).map(|node| node.mzxid);
+        view.set_by() == last_pointer_write && !view.is_stale() && !is_read_denied(view)
+    }
+
+    fn is_invalid(&self, oracle: &Oracle) -> bool {
+        self.worker.shared.is_unusable(oracle, oracle.node(CURRENT))
+    }
+}
+
 impl Worker<Publications> {
     fn releases(&self) -> Releases {
         let releases = ConfigReleases::new(&self.client, PATH, TestCodec).expect("the path is valid");
@@ -221,13 +270,7 @@ impl Worker<Publications> {
         while self.may_start_work() {
             let followed = self.releases().follow().expect("the path is valid");
             let scope = self.call_scope(&[PATH]);
-            let subscriber = Subscriber {
-                current: || followed.current(),
-                changed: async |previous| followed.changed(previous).await,
-                check_change: |previous, seen| self.expect(self.check_view(&scope, previous, seen)),
-                is_newest,
-            };
-            self.follow_views(&scope, MAX_VIEWS, subscriber).await;
+            self.follow_views(&scope, MAX_VIEWS, ReleaseSubscriber { worker: &self, scope: &scope, followed }).await;
         }
         self.wait_for_shutdown().await;
     }
@@ -239,8 +282,16 @@ impl Worker<Publications> {
             self.catch_up_repeatedly(
                 PATH,
                 async || self.publish(&releases).await,
-                async || followed.caught_up().await,
-                |view, promise| promise.check(CURRENT, view.set_by()),
+                async |freshness| match freshness {
+                    Freshness::CaughtUp => unless_rejected(followed.caught_up().await),
+                    Freshness::Synced => unless_rejected(followed.ready().await),
+                },
+                |view, promise| match view {
+                    Some(view) => promise.check(CURRENT, view.set_by()),
+                    None => promise.check_with(CURRENT, true, |pointer| {
+                        self.oracle(|oracle| self.shared.is_unusable(oracle, pointer))
+                    }),
+                },
             )
             .await;
         }
@@ -251,7 +302,7 @@ impl Worker<Publications> {
     fn check_view(
         &self,
         scope: &CallScope,
-        previous: &ReleaseView<TestConfig>,
+        previous: Option<&ReleaseView<TestConfig>>,
         seen: &ReleaseView<TestConfig>,
     ) -> Result<(), Violation> {
         let violation =
@@ -264,7 +315,7 @@ impl Worker<Publications> {
             return if has_content_without_pointer { violation("the view has content but no pointer") } else { Ok(()) };
         };
         // Reads never go backwards, even across sessions.
-        if previous.set_by().is_some_and(|previous| set_by < previous) {
+        if previous.and_then(ReleaseView::set_by).is_some_and(|previous| set_by < previous) {
             return violation("the view went back to an older pointer write");
         }
         let name = self.oracle(|oracle| current_release_at(oracle, set_by));
@@ -295,7 +346,7 @@ impl Worker<Publications> {
 
     /// Returns whether an injected ACL on the paths of `scope` explains why the view is unreadable.
     fn is_denied_by_fault(&self, scope: &CallScope, seen: &ReleaseView<TestConfig>) -> bool {
-        is_read_denied(seen) && self.is_injected_refusal(scope, &Error::Server(ErrorCode::NoAuth))
+        is_read_denied(seen) && self.is_injected_refusal(scope, &ErrorKind::Server(ErrorCode::NoAuth).into())
     }
 
     /// Randomly publishes, rolls back and prunes releases, or deletes a setting or the pointer.
@@ -313,12 +364,12 @@ impl Worker<Publications> {
         let releases = self.releases();
         let _hang_guard = self.detect_hang("to write releases");
         match self.random_below(20) {
-            0 => self.maybe_delete_setting(&followed.current()).await,
+            0 => self.maybe_delete_setting(followed).await,
             1 => self.delete_as_operator(CURRENT, "pointer deleted").await,
             2..=5 => self.switch(&releases, followed).await,
             6 | 7 => self.prune(&releases).await,
             8 => self.publish_and_cancel(&releases).await,
-            9..=13 => self.publish_after(&releases, &followed.current()).await,
+            9..=13 => self.publish_after(&releases, followed).await,
             _ => self.publish(&releases).await,
         }
     }
@@ -337,7 +388,8 @@ impl Worker<Publications> {
 
     async fn publish(&self, releases: &Releases) {
         let config = self.next_config();
-        self.check_outcome(&self.call_scope(&[PATH]), config, "published", releases.publish(&config).await);
+        let scope = self.call_scope(&[PATH]);
+        self.check_outcome(config, "published", self.judge_write(&scope, &releases.publish(&config).await));
     }
 
     /// Returns a config that was not published before.
@@ -350,13 +402,15 @@ impl Worker<Publications> {
         }
     }
 
-    /// Publishes only if `seen` is still current, and checks that a success did replace `seen`.
-    async fn publish_after(&self, releases: &Releases, seen: &ReleaseView<TestConfig>) {
+    /// Publishes only if the view is still current, and checks that a success did replace it.
+    async fn publish_after(&self, releases: &Releases, followed: &FollowedRelease<TestConfig>) {
+        let Ok(seen) = followed.current() else { return };
         let config = self.next_config();
         let scope = self.call_scope(&[PATH]);
-        let outcome = releases.publish_after(seen, &config).await;
-        self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), CONDITIONAL_PUBLISH_NOT_APPLIED);
-        if let Ok(Outcome::Applied(name)) = &outcome {
+        let result = releases.publish_after(&seen, &config).await;
+        let reported = self.judge_conditional_write(&scope, &seen, &result);
+        self.count_if(reported == Reported::NotApplied(Cause::Declined), CONDITIONAL_PUBLISH_NOT_APPLIED);
+        if let Ok(name) = &result {
             let is_valid = self.oracle(|oracle| {
                 // The publication is the first write with this name. Later ones come from `switch`.
                 let first = pointer_writes(oracle).find(|(_, current)| current == name);
@@ -366,7 +420,23 @@ impl Worker<Publications> {
             });
             self.require(is_valid, || format!("{name} was published, but did not replace {seen:?}"));
         }
-        self.check_outcome(&scope, config, CONDITIONAL_PUBLISH_APPLIED, outcome);
+        self.check_outcome(config, CONDITIONAL_PUBLISH_APPLIED, reported);
+    }
+
+    /// As `judge_write`, for a write on the basis of `seen`. It must fail if that view has rejected
+    /// the current release.
+    fn judge_conditional_write<T>(
+        &self,
+        scope: &CallScope,
+        seen: &ReleaseView<TestConfig>,
+        result: &Result<T, Error>,
+    ) -> Reported {
+        if seen.rejected().is_none() {
+            return self.judge_write(scope, result);
+        }
+        let is_refused = result.as_ref().is_err_and(|error| matches!(error.kind(), ErrorKind::NotAValue(_)));
+        self.require(is_refused, || format!("a write on the basis of {seen:?} has not failed with `NotAValue`"));
+        Reported::of(result)
     }
 
     /// Makes a random existing release the current one.
@@ -382,20 +452,27 @@ impl Worker<Publications> {
             return;
         }
         let scope = self.call_scope(&[PATH]);
-        let outcome = match self.once_in(2) {
-            true => releases.switch_after(&followed.current(), name).await,
-            false => releases.switch_to(name).await,
+        let switch = self.shared.switches.begin(self, name);
+        let reported = match followed.current() {
+            Ok(seen) if self.once_in(2) => {
+                self.judge_conditional_write(&scope, &seen, &releases.switch_after(&seen, name).await)
+            }
+            Ok(_) | Err(_) => self.judge_write(&scope, &releases.switch_to(name).await),
         };
-        match self.ok_or_check_error(&scope, outcome) {
-            Some(Outcome::Applied(())) => self.count("switched"),
-            Some(Outcome::NotApplied(Reason::Declined)) => self.count("not switched"),
-            Some(Outcome::Unknown) => self.count("outcome unknown"),
-            Some(Outcome::NotApplied(_)) | None => {}
+        self.shared.switches.finish(self, switch, reported, |change, oracle| {
+            *change.path == *CURRENT && current_release_at(oracle, change.zxid).as_ref() == Some(name)
+        });
+        match reported {
+            Reported::Applied => self.count("switched"),
+            Reported::NotApplied(Cause::Declined) => self.count("not switched"),
+            Reported::Unknown => self.count("outcome unknown"),
+            Reported::NotApplied(_) | Reported::Dropped => {}
         }
     }
 
     /// Deletes a setting of the current release, in half of the calls.
-    async fn maybe_delete_setting(&self, seen: &ReleaseView<TestConfig>) {
+    async fn maybe_delete_setting(&self, followed: &FollowedRelease<TestConfig>) {
+        let Ok(seen) = followed.current() else { return };
         let Some(name) = seen.name() else { return };
         if !self.once_in(2) {
             return;
@@ -407,28 +484,22 @@ impl Worker<Publications> {
 
     /// Checks that a publication became current if it was reported as applied, and that it did not
     /// if it was reported as not applied.
-    fn check_outcome(
-        &self,
-        scope: &CallScope,
-        config: TestConfig,
-        counter: &'static str,
-        outcome: Result<Outcome<String>, Error>,
-    ) {
+    fn check_outcome(&self, config: TestConfig, counter: &'static str, reported: Reported) {
         let was_current =
             self.oracle(|oracle| pointer_writes(oracle).any(|(_, name)| config_of(oracle, &name) == Some(config)));
-        match self.ok_or_check_error(scope, outcome) {
-            Some(Outcome::Applied(_)) => {
+        match reported {
+            Reported::Applied => {
                 self.count(counter);
                 self.count_if(setting_count(config.number) > SETTINGS_PER_BATCH as u64, "published in several steps");
                 self.require(was_current, || format!("{config:?} was published, but never became current"));
             }
-            Some(Outcome::NotApplied(_)) => {
+            Reported::NotApplied(_) => {
                 self.require(!was_current, || format!("{config:?} was reported as not applied, but became current"));
                 // `check_not_reported_as_failed` uses this if the release becomes current later.
                 self.shared.not_applied.borrow_mut().insert(config.publication, self.oracle(Oracle::last));
             }
-            Some(Outcome::Unknown) => self.count("outcome unknown"),
-            None => {}
+            Reported::Unknown => self.count("outcome unknown"),
+            Reported::Dropped => {}
         }
     }
 }
@@ -457,15 +528,7 @@ fn config_of(oracle: &Oracle, name: &str) -> Option<TestConfig> {
     oracle.existing_states_since(&setting, Zxid(0)).find_map(|state| parse_config(state.data.as_ref()?))
 }
 
-/// Returns whether a subscriber has caught up, as it must after the faults have ended.
-///
-/// Its view must reflect the last write to the pointer, whose zxid is `set_by`. If an injected ACL
-/// kept it from reading that release, it must also have retried the read.
-fn is_newest(seen: &ReleaseView<TestConfig>, oracle: &Oracle) -> bool {
-    let last_pointer_write = oracle.node(CURRENT).map(|node| node.mzxid);
-    seen.set_by() == last_pointer_write && !seen.is_stale() && !is_read_denied(seen)
-}
-
 fn is_read_denied(view: &ReleaseView<TestConfig>) -> bool {
-    view.rejected() == Some(&CodecError::new(ErrorCode::NoAuth))
+    let denied = ErrorKind::Server(ErrorCode::NoAuth).to_string();
+    view.rejected().is_some_and(|why| why.to_string().contains(&denied))
 }

@@ -12,10 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use zk_proto::{
-    Zxid,
-    recipes::{Leased, TimeLease},
-};
+use zk_proto::{Zxid, client::ErrorKind, recipes::TimeLease};
 
 use super::script::{Script, Worker, check_none_left};
 use super::task::{ClientEnded, Pause};
@@ -45,6 +42,7 @@ workload! {
         "obtained while another holder still believes to hold it",
         "renewed",
         "held by another client",
+        "ended before it was returned",
         "given up",
         "not given up: held by another client",
         "dropped",
@@ -205,7 +203,7 @@ impl Worker<Holders> {
             1 => {
                 // Even a cancelled attempt may be applied, and shorten our lease to 1 s.
                 self.forget_assumed_lease(path);
-                let attempt = lease.try_obtain(Duration::from_secs(1));
+                let attempt = lease.obtain_now(Duration::from_secs(1));
                 let was_cancelled = self.cancel_within_polls(MAX_POLLS_BEFORE_CANCEL, attempt).await.is_none();
                 self.count_if(was_cancelled, "dropped");
             }
@@ -240,20 +238,26 @@ impl Worker<Holders> {
         if assumed_leases.borrow().get(&key).is_some_and(|old| clock.get() + duration < old.until) {
             self.forget_assumed_lease(path);
         }
-        let leased = self.call_or_check_error(&[path], lease.try_obtain(duration)).await;
+        let scope = self.call_scope(&[path]);
+        // The lease's end is rounded down to a whole second.
+        let earliest_end = clock.get() + duration - Duration::from_secs(1);
+        let leased = lease.obtain_now(duration).or_none().await;
         // Forget the old expiry, because even a failed call may have changed it. This also keeps
         // `check_no_other_holder` from mistaking our old lease for another process's.
         let is_renewal = self.forget_assumed_lease(path);
         match leased {
-            Some(Leased::Obtained { until }) => {
+            Ok(Some(until)) => {
+                self.require(until > clock.get(), || format!("obtained {path} only until {until:?}, which has passed"));
                 self.check_no_other_holder(path, until);
                 assumed_leases.borrow_mut().insert(key, AssumedLease { until, clock: clock.clone() });
                 self.count(if is_renewal { "renewed" } else { "obtained" });
                 return true;
             }
-            Some(Leased::Held { .. }) => self.count("held by another client"),
-            Some(other) => self.report_violation(format!("{path}: unknown `Leased` variant {other:?}")),
-            None => {}
+            Ok(None) => self.count("held by another client"),
+            Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) && earliest_end < clock.get() => {
+                self.count("ended before it was returned")
+            }
+            Err(error) => self.check_error(&scope, &error),
         }
         false
     }

@@ -2,57 +2,56 @@
 
 use std::time::Duration;
 
-use zk_proto::{Zxid, client::Error};
+use zk_proto::{
+    Zxid,
+    client::{Error, ErrorKind},
+};
 
+use super::catch_up::unless_rejected;
 use super::task::{ClientEnded, Task};
 use crate::sim::Oracle;
 use crate::sim::check::exceptions::Exception;
 use crate::sim::check::refusal_log::CallScope;
 
+/// The coverage counter for a view that cannot load, because its first data is invalid.
+pub(super) const NOT_LOADED: &str = "not loaded: rejected";
+
 /// How to get and check the views of one recipe.
-pub(super) struct Subscriber<View, Current, Changed, CheckChange, IsNewest>
-where
-    Current: Fn() -> View,
-    Changed: AsyncFn(&View) -> Result<View, Error>,
-    CheckChange: Fn(&View, &View),
-    IsNewest: Fn(&View, &Oracle) -> bool,
-{
-    /// The recipe's method that returns the view.
-    pub(super) current: Current,
-    /// The recipe's method that waits for the next view.
-    pub(super) changed: Changed,
-    /// Checks the change from the old view (first argument) to the new one.
-    pub(super) check_change: CheckChange,
+pub(super) trait Subscriber {
+    type View;
+
+    fn current(&self) -> Result<Self::View, Error>;
+
+    async fn ready(&self) -> Result<Self::View, Error>;
+
+    async fn changed(&self, known: &Self::View) -> Result<Self::View, Error>;
+
+    /// Checks a view, and its change from the previous one.
+    fn check_view(&self, previous: Option<&Self::View>, view: &Self::View);
+
     /// Returns whether a view is up to date. It must eventually be, once the faults have ended.
-    pub(super) is_newest: IsNewest,
+    fn is_newest(&self, view: &Self::View, oracle: &Oracle) -> bool;
+
+    /// Returns whether the committed data keeps a new subscriber from loading.
+    fn is_invalid(&self, oracle: &Oracle) -> bool;
 }
 
 impl Task {
     /// Acts as a subscriber for up to `max_changes` changes. `scope` names the recipe's subtrees,
     /// where a quota or ACL may justify an error.
-    pub(super) async fn follow_views<V>(
-        &self,
-        scope: &CallScope,
-        max_changes: usize,
-        subscriber: Subscriber<
-            V,
-            impl Fn() -> V,
-            impl AsyncFn(&V) -> Result<V, Error>,
-            impl Fn(&V, &V),
-            impl Fn(&V, &Oracle) -> bool,
-        >,
-    ) {
-        let Subscriber { current, changed, check_change, is_newest } = subscriber;
-        let mut previous = current();
+    pub(super) async fn follow_views(&self, scope: &CallScope, max_changes: usize, subscriber: impl Subscriber) {
+        self.require(subscriber.current().is_err(), || "a recipe has a view before its first read".to_owned());
+        let Some(mut previous) = self.wait_until_loaded(scope, &subscriber).await else { return };
+        subscriber.check_view(None, &previous);
         for _ in 0..self.random_between(1, max_changes) {
             // `unwrap_or_else(Err)` merges the timeout's error with that of `changed`.
-            match self.timeout_up_to_ms(3_000, changed(&previous)).await.unwrap_or_else(Err) {
+            match self.timeout_up_to_ms(3_000, subscriber.changed(&previous)).await.unwrap_or_else(Err) {
                 Ok(view) => {
-                    check_change(&previous, &view);
+                    subscriber.check_view(Some(&previous), &view);
                     previous = view;
                 }
                 // No change has arrived in time, which is allowed.
-                Err(Error::TimedOut { .. }) => {}
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => {}
                 Err(error) => {
                     self.check_error(scope, &error);
                     break;
@@ -63,25 +62,39 @@ impl Task {
             }
         }
         if self.have_faults_ended() {
-            self.wait_for_newest_view(scope, current, changed, is_newest).await;
+            self.wait_for_newest_view(scope, &subscriber).await;
         }
     }
 
-    async fn wait_for_newest_view<V>(
-        &self,
-        scope: &CallScope,
-        current: impl Fn() -> V,
-        changed: impl AsyncFn(&V) -> Result<V, Error>,
-        is_newest: impl Fn(&V, &Oracle) -> bool,
-    ) {
+    /// Returns the first view. Returns `None` if the client has ended, or if the data stays invalid
+    /// after the last fault.
+    async fn wait_until_loaded<S: Subscriber>(&self, scope: &CallScope, subscriber: &S) -> Option<S::View> {
+        let _hang_guard = self.detect_hang("to load a view");
+        loop {
+            match unless_rejected(subscriber.ready().await) {
+                Ok(Some(view)) => return Some(view),
+                Ok(None) if self.have_faults_ended() && self.oracle(|oracle| subscriber.is_invalid(oracle)) => {
+                    return None;
+                }
+                Ok(None) => self.count(NOT_LOADED),
+                Err(error) => self.check_load_error(scope, &error),
+            }
+            self.sleep_up_to_ms(1_000).await.ok()?;
+        }
+    }
+
+    async fn wait_for_newest_view<S: Subscriber>(&self, scope: &CallScope, subscriber: &S) {
         // Writers may still finish a change.
         if let Err(ClientEnded) = self.sleep(Duration::from_secs(10)).await {
             return;
         }
         let _hang_guard = self.detect_hang("to see the newest view");
-        let mut view = current();
-        while !self.oracle(|oracle| is_newest(&view, oracle)) {
-            let Some(newer) = self.ok_or_check_error(scope, changed(&view).await) else { return };
+        let mut view = match subscriber.current() {
+            Ok(view) => view,
+            Err(error) => return self.report_violation(format!("a view that has loaded fails: {error}")),
+        };
+        while !self.oracle(|oracle| subscriber.is_newest(&view, oracle)) {
+            let Some(newer) = self.ok_or_check_error(scope, subscriber.changed(&view).await) else { return };
             view = newer;
         }
         self.count("newest at rest");

@@ -22,13 +22,6 @@ use crate::sim::{
 /// How often tasks may be polled without time passing.
 const MAX_POLLS_PER_INSTANT: u32 = 200_000;
 
-/// Returns whether drivers can read the clock themselves. In every seventh seed they cannot, to
-/// cover adapters that do not call [`set_clock`](zk_proto::client::Driver::set_clock). Such a
-/// driver knows only the times that its event loop passes in.
-fn drivers_have_clock(seed: u64) -> bool {
-    seed % 7 != 6
-}
-
 pub(super) struct RunningProcess {
     pub(super) clock: Clock,
     pub(super) states: States,
@@ -88,22 +81,19 @@ impl Simulation {
         self.next_process += 1;
         let clock = self.draw_clock();
         let io = SimIo { net: self.net.clone(), process: number, clock };
-        let driver_has_clock = drivers_have_clock(self.seed);
         let process_rng = self.rng.fork();
         let timeout = Duration::from_secs(self.rng.choose(&[5, 8, 12]));
         let process = Process {
             number,
-            driver_clock: driver_has_clock.then_some(clock),
+            clock,
             net: self.net.clone(),
             spawn_queue: self.executor.spawn_queue(),
             rng: Rc::new(RefCell::new(process_rng)),
             run_state: self.run_state.clone(),
         };
         let builder = self.client_builder(timeout);
-        let (client, mut driver) = self.application.configure(&process, builder).build(self.rng.seed());
-        if driver_has_clock {
-            io.install_clock(&mut driver);
-        }
+        let (client, driver) = self.application.configure(&process, builder).build(self.rng.seed());
+        let driver = io.add_clock(driver);
         self.record_start(number);
         self.running.insert(
             number,

@@ -100,9 +100,9 @@ impl Controls {
     pub async fn connect_with(&self, configure: impl FnOnce(Builder) -> Builder) -> Result<Client, Error> {
         let process = self.next_process.get();
         self.next_process.set(process + 1);
-        let (client, mut driver) = configure(Builder::new(SERVERS)?).build(self.rng.borrow_mut().seed());
+        let (client, driver) = configure(Builder::new(SERVERS)?).build(self.rng.borrow_mut().seed());
         let io = self.io(process);
-        io.install_clock(&mut driver);
+        let driver = io.add_clock(driver);
         self.spawn_queue.borrow_mut().push((process, Box::pin(async move { _ = drive(driver, io).await })));
         client.connected().await?;
         Ok(client)

@@ -18,6 +18,14 @@ pub(super) fn add(table: &mut Table) {
     nodes(table);
 }
 
+/// For conditional writes, of which only one in a burst succeeds.
+fn allow_declined<T>(result: Result<T, client::Error>) -> Result<(), client::Error> {
+    match result {
+        Err(error) if *error.kind() == client::ErrorKind::Declined => Ok(()),
+        result => result.map(drop),
+    }
+}
+
 fn updates(table: &mut Table) {
     table
         .recipe("data", create_node_with_child)
@@ -60,7 +68,9 @@ fn numbers(table: &mut Table) {
         // `set` and `update` are not merged, and each call retries until its own write wins.
         .burst("set", &[Shared(Superlinear), Separate(Linear)], async |number, _| number.set(1).await)
         .burst("update", &[Shared(Superlinear)], async |number, _| number.update(|old| Some(old + 1)).await)
-        .burst("compare_and_set", &[Shared(Linear)], async |number, _| number.compare_and_set(0, 1).await);
+        .burst("compare_and_set", &[Shared(Linear)], async |number, _| {
+            allow_declined(number.compare_and_set(0, 1).await)
+        });
     table
         .recipe("AtomicNumber(exact)", async |target| {
             Ok(AtomicNumber::new(&target.client, &target.path)?.effect(Effect::ExactlyOnce))
@@ -85,7 +95,7 @@ fn values(table: &mut Table) {
         .burst("set", &[Shared(Superlinear)], async |(_, value), text| value.set(&text).await)
         .burst("set_if_missing", &[Shared(Linear)], async |(_, value), text| value.set_if_missing(&text).await)
         .burst("compare_and_set", &[Shared(Linear)], async |(view, value), text| {
-            value.compare_and_set(view, &text).await
+            allow_declined(value.compare_and_set(view, &text).await)
         })
         .burst("update", &[Shared(Superlinear)], async |(_, value), text| value.update(|_| Some(text.clone())).await)
         .burst("try_update", &[Shared(Superlinear)], async |(_, value), text| {
@@ -100,7 +110,7 @@ fn values(table: &mut Table) {
         .burst("set(one key)", &[Shared(Superlinear)], async |(_, map), text| map.set("key", &text).await)
         // In the map's other rows, each call has its own key, so there are no conflicts.
         .burst("set+remove", &[Shared(Linear)], async |(_, map), key| {
-            _ = map.set(&key, &key).await?;
+            map.set(&key, &key).await?;
             map.remove(&key).await
         })
         .burst("set_if_missing", &[Shared(Linear)], async |(_, map), key| map.set_if_missing(&key, &key).await)
@@ -126,8 +136,8 @@ fn releases(table: &mut Table) {
     table
         .recipe("ConfigReleases", async |target| {
             let releases = ConfigReleases::new(&target.client, &target.path, RawSettings)?;
-            let older = releases.publish(&settings("older")).await?.applied().ok_or("not published")?;
-            _ = releases.publish(&settings("newer")).await?;
+            let older = releases.publish(&settings("older")).await?;
+            releases.publish(&settings("newer")).await?;
             let current = releases.follow()?.ready().await?;
             Ok(Published { releases, older, current })
         })
@@ -135,13 +145,13 @@ fn releases(table: &mut Table) {
             published.releases.publish(&settings(&text)).await
         })
         .burst("publish_after", &[Shared(Linear)], async |published, text| {
-            published.releases.publish_after(&published.current, &settings(&text)).await
+            allow_declined(published.releases.publish_after(&published.current, &settings(&text)).await)
         })
         .burst("switch_to", &[Shared(Superlinear)], async |published, _| {
             published.releases.switch_to(&published.older).await
         })
         .burst("switch_after", &[Shared(Linear)], async |published, _| {
-            published.releases.switch_after(&published.current, &published.older).await
+            allow_declined(published.releases.switch_after(&published.current, &published.older).await)
         })
         .burst("list", &[Shared(Linear)], async |published, _| published.releases.list().await)
         .burst("prune", &[Shared(Linear)], async |published, _| published.releases.prune().await)

@@ -114,18 +114,17 @@ fn semaphore(
 }
 
 /// A time lease is a record that a `Lock` protects. Every call waits for that lock, even
-/// `try_obtain` and `give_up`, so they grow as `Lock::acquire` does.
+/// `obtain_now` and `give_up`, so they grow as `Lock::acquire` does.
 fn time_leases(table: &mut Table) {
     table
         .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
-        .burst("try_obtain", &[Shared(Superlinear), Separate(NodePerCall)], async |lease, _| {
-            lease.try_obtain(HOUR).await
-        })
-        .burst("obtain_now", &[Shared(Superlinear)], async |lease, _| lease.obtain_now(HOUR).await);
+        .burst("obtain_now", &[Shared(Superlinear), Separate(NodePerCall)], async |lease, _| {
+            lease.obtain_now(HOUR).await
+        });
     table
         .recipe("TimeLease(held)", async |target| {
             let lease = TimeLease::new(&target.client, &target.path, "host", wall_clock)?;
-            _ = lease.try_obtain(HOUR).await?;
+            lease.obtain_now(HOUR).await?;
             Ok(lease)
         })
         .burst("give_up", &[Shared(Superlinear)], async |lease, _| lease.give_up().await);

@@ -26,14 +26,14 @@ fn elections(table: &mut Table) {
     table
         .recipe("LeaderLatch", async |target| Ok(LeaderLatch::new(&target.client, &target.path)?))
         .burst("campaign+gained", &[Shared(Superlinear), Separate(NodePerCall)], async |latch, _| {
-            latch.campaign().gained().await
+            latch.campaign().gained().await.map(drop)
         })
         .burst("campaign+lead", &[Shared(Superlinear)], async |latch, _| latch.campaign().lead(|_| async {}).await);
     table
         .recipe("LeaderLatch(leading)", async |target| {
             let latch = LeaderLatch::new(&target.client, &target.path)?;
             let candidate = latch.campaign();
-            let term = candidate.gained().await?;
+            let term = candidate.gained().await?.clone();
             Ok(Leader { latch, observer: LeaderObserver::new(&target.client, &target.path)?, candidate, term })
         })
         .burst("participants", &[Shared(Linear)], async |leader, _| leader.latch.participants().await)

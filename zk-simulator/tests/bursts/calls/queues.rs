@@ -28,12 +28,9 @@ pub(super) fn add(table: &mut Table) {
     reads(table);
 }
 
-fn require_done(put: Put) -> Fallible {
-    if put == Put::Done { Ok(()) } else { Err(format!("a put returned {put:?}").into()) }
-}
-
-async fn fill(items: usize, put: impl AsyncFn() -> Result<Put, zk_proto::client::Error>) -> Fallible {
-    futures_util::future::try_join_all((0..items).map(|_| put())).await?.into_iter().try_for_each(require_done)
+async fn fill(items: usize, put: impl AsyncFn() -> Result<(), zk_proto::client::Error>) -> Fallible {
+    futures_util::future::try_join_all((0..items).map(|_| put())).await?;
+    Ok(())
 }
 
 async fn queue_with_items(target: &Target, items: usize) -> Fallible<Queue> {
@@ -55,7 +52,7 @@ async fn id_queue_with_items(target: &Target, items: usize) -> Fallible<IdQueue>
 }
 
 fn puts(table: &mut Table) {
-    let put = async |queue: &Queue, _| require_done(queue.put(ITEM).await?);
+    let put = async |queue: &Queue, _| queue.put(ITEM).await;
     let rows = table.recipe("Queue", async |target| queue_with_items(&target, 0).await);
     rows.burst("put", &[Shared(Linear)], put);
 
@@ -69,24 +66,24 @@ fn puts(table: &mut Table) {
     rows.burst("put", &[Shared(Linear)], put);
 
     let rows = table.recipe("PriorityQueue", async |target| Ok(PriorityQueue::new(&target.client, &target.path)?));
-    rows.burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(1, ITEM).await?));
+    rows.burst("put", &[Shared(Linear)], async |queue, _| queue.put(1, ITEM).await);
 
     let rows =
         table.recipe("DelayQueue", async |target| Ok(DelayQueue::new(&target.client, &target.path, wall_clock)?));
-    rows.burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(wall_clock(), ITEM).await?));
+    rows.burst("put", &[Shared(Linear)], async |queue, _| queue.put(wall_clock(), ITEM).await);
 
     let rows = table.recipe("WorkQueue", async |target| work_queue_with_items(&target, 0).await);
-    rows.burst("put", &[Shared(Linear)], async |queue, _| require_done(queue.put(ITEM).await?)).burst(
+    rows.burst("put", &[Shared(Linear)], async |queue, _| queue.put(ITEM).await).burst(
         "put_with_priority",
         &[Shared(Linear)],
-        async |queue, _| require_done(queue.put_with_priority(1, ITEM).await?),
+        async |queue, _| queue.put_with_priority(1, ITEM).await,
     );
 
     let rows = table.recipe("WorkQueue(exact)", async |target| Ok(work_queue_with_items(&target, 0).await?.exact()));
-    rows.burst("put_all", &[Shared(Linear)], async |queue, _| require_done(queue.put_all(&[ITEM, ITEM]).await?));
+    rows.burst("put_all", &[Shared(Linear)], async |queue, _| queue.put_all(&[ITEM, ITEM]).await);
 
     let rows = table.recipe("IdQueue", async |target| id_queue_with_items(&target, 0).await);
-    rows.burst("put", &[Shared(Linear)], async |queue, id| require_done(queue.put(&id, ITEM).await?));
+    rows.burst("put", &[Shared(Linear)], async |queue, id| queue.put(&id, ITEM).await);
 }
 
 /// Takes from a shared queue are `Superlinear`, because they compete for the same items: `n` calls
@@ -138,7 +135,7 @@ fn takes(table: &mut Table) {
 
 async fn ack(delivery: Option<Delivery>) -> Fallible {
     if let Some(delivery) = delivery {
-        _ = delivery.ack().await?;
+        delivery.ack().await?;
     }
     Ok(())
 }

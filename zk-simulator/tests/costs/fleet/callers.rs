@@ -57,7 +57,7 @@ async fn busiest_percent_of_rounds(
     let mut calls = BTreeMap::<String, usize>::new();
     for _ in 0..rounds {
         for provider in providers {
-            let instance = provider.pick().ok_or("a caller found no instance")?;
+            let instance = provider.pick()?;
             *calls.entry(instance.id.clone()).or_default() += 1;
             if !fleet.is_downstream_up() {
                 provider.note_error(&instance);

@@ -7,7 +7,7 @@ use zk_proto::{Instant, client::Client};
 
 use crate::{
     conditions::Condition,
-    run::{Fallible, Run, with_background},
+    run::{Fallible, Run, close_client, with_background},
 };
 
 const SIZE: usize = 20;
@@ -111,8 +111,7 @@ impl<'a> Fleet<'a> {
             };
             // As in the guide's chapter on shutdown: the signal drops the work, and closes the client.
             with_background(process(&client, number), until_stopped).await?;
-            client.close().await;
-            Ok(())
+            close_client(&client).await
         };
         with_background(try_join_all(self.lifetimes.iter().enumerate().map(live)), async {
             self.run.sleep_until(self.measured.start).await;

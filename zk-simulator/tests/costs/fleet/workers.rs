@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use zk_proto::{
-    Instant,
-    client::Client,
-    recipes::{Put, WorkQueue},
-};
+use zk_proto::{Instant, client::Client, recipes::WorkQueue};
 
 use super::processes::Fleet;
 use crate::{
@@ -29,7 +25,7 @@ pub(super) async fn send_mails(run: &Run) -> Fallible {
     let put = async |count| {
         run.record_items(count);
         let item = run.now().as_nanos().to_be_bytes();
-        ensure(queue.put_all(&vec![&item[..]; count]).await? == Put::Done, "a put has failed")
+        queue.put_all(&vec![&item[..]; count]).await
     };
     let produce = async {
         while !fleet.time_left().is_zero() {
@@ -59,7 +55,7 @@ async fn work(run: &Run, fleet: &Fleet<'_>, client: &Client) -> Fallible {
         let delivery = queue.take().await?;
         if delivery.run(send_mail()).await? {
             run.record_wait_since(Instant::from_nanos(u64::from_be_bytes(delivery.item().data()[..].try_into()?)));
-            _ = delivery.ack().await?;
+            delivery.ack().await?;
         } else {
             let attempt = delivery.count().unwrap_or(1);
             delivery.nack_after(Duration::from_secs(2_u64.pow(attempt.min(8)))).await?;

@@ -121,6 +121,7 @@ pub(super) async fn close(run: &Run, client: &Client) -> Fallible {
         }
         ensure(run.now() < began + CLOSE_TIME_LIMIT, "the session was left to expire")
     };
+    // A fault may keep the close from being confirmed, so check its effects instead.
     let (_closed, takeover) = join(client.close(), run.measure_wait(successor)).await;
     takeover?;
     ensure(run.unmetered_client.exists("/checkpoint").await?.is_some(), "the last write was dropped")

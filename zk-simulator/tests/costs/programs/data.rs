@@ -13,7 +13,7 @@ use zk_proto::{
 };
 
 use super::locks::{repeat_on_contenders, total_repetitions};
-use crate::run::{Fallible, NodeBytes, Run, ensure};
+use crate::run::{Fallible, NodeBytes, Run, ensure, is_confirmed};
 
 // Fault times, from the start of the measurement.
 const MID_WALK_MS: usize = 40;
@@ -21,8 +21,7 @@ const MID_WRITES_MS: usize = 22;
 
 pub(super) async fn counter(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
-        let is_applied = AtomicNumber::new(client, "/number")?.add(1).await?.applied().is_some();
-        run.record_call_outcome(is_applied);
+        run.record_call_outcome(is_confirmed(AtomicNumber::new(client, "/number")?.add(1).await)?);
         Ok(())
     })
     .await?;
@@ -48,8 +47,7 @@ pub(super) async fn updates(run: &Run) -> Fallible {
     // Each update adds one byte, so the final length is the number of applied updates.
     let append = |found: Option<&Found>| Change::set(vec![0; found.map_or(0, |found| found.data.len()) + 1]);
     repeat_on_contenders(run, async |client, _| {
-        let is_applied = update(client, "/log", append).await?.applied().is_some();
-        run.record_call_outcome(is_applied);
+        run.record_call_outcome(is_confirmed(update(client, "/log", append).await)?);
         Ok(())
     })
     .await?;
@@ -69,8 +67,7 @@ pub(super) async fn transactions(run: &Run) -> Fallible {
             nodes.write(&paths[number], theirs)?;
             nodes.write(&paths[number + 1], ours)
         };
-        let is_applied = transact(client, RetryPolicy::default(), swap).await?.applied().is_some();
-        run.record_call_outcome(is_applied);
+        run.record_call_outcome(is_confirmed(transact(client, RetryPolicy::default(), swap).await)?);
         Ok(())
     })
     .await?;

@@ -13,7 +13,7 @@ const MID_WORK_MS: usize = 102;
 pub(super) async fn latch(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, _| {
         let candidate = LeaderLatch::new(client, "/election")?.campaign();
-        candidate.gained().await?;
+        let _term = candidate.gained().await?;
         run.sleep_ms(10).await;
         Ok(())
     })
@@ -32,15 +32,14 @@ pub(super) async fn observers(run: &Run) -> Fallible {
     // The measurement starts once the clients are idle, so all observers see the first leader.
     run.start_measuring_with_fault_at_ms(MID_WORK_MS).await;
     while !candidates.is_empty() {
-        let former_leader = observations[0].leader();
+        let former_leader = observations[0].leader()?;
         // Drops the leader, the only candidate that has a term. A dropped candidate leaves the
         // election.
         candidates.retain(|candidate| candidate.leadership().term().is_none());
         let has_successor = !candidates.is_empty();
         let all_see_the_change = || {
             observations.iter().all(|observation| {
-                let leader = observation.leader();
-                leader != former_leader && leader.is_some() == has_successor
+                observation.leader().is_ok_and(|leader| leader != former_leader && leader.is_some() == has_successor)
             })
         };
         run.measure_wait(run.wait_until(all_see_the_change)).await;

@@ -154,10 +154,10 @@ pub(super) async fn several_leases(run: &Run) -> Fallible {
         let semaphore = Semaphore::new(client, "/semaphore", 4)?;
         let leases = match number % 3 {
             0 => semaphore.acquire_within(ACQUIRE_TIMEOUT).or_none().await?.map(|lease| vec![lease]),
-            1 => semaphore.acquire_many_within(2, ACQUIRE_TIMEOUT).or_none().await?,
+            1 => semaphore.acquire_many_within(2, ACQUIRE_TIMEOUT).or_none().await?.map(Vec::from_iter),
             _ => match semaphore.acquire_many_now(2).or_none().await? {
-                Some(leases) => Some(leases),
-                None => Some(semaphore.acquire_many(2).await?),
+                Some(leases) => Some(Vec::from_iter(leases)),
+                None => Some(Vec::from_iter(semaphore.acquire_many(2).await?)),
             },
         };
         let leases = leases.ok_or("a contender has starved")?;

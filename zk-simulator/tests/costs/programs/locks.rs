@@ -104,7 +104,7 @@ pub(super) async fn fenced_writes(run: &Run) -> Fallible {
 pub(super) async fn time_lease(run: &Run) -> Fallible {
     repeat_on_contenders(run, async |client, number| {
         let lease = TimeLease::new(client, "/lease", &number.to_string(), || SystemTime::UNIX_EPOCH)?;
-        run.measure_call(lease.try_obtain(Duration::from_secs(60))).await;
+        run.measure_call(lease.obtain_now(Duration::from_secs(60)).or_none()).await;
         run.sleep_ms(100).await;
         Ok(())
     })

@@ -2,9 +2,9 @@
 //! does not retry them.
 
 use futures_util::future::try_join_all;
-use zk_proto::recipes::{Change, Put, WorkQueue, update};
+use zk_proto::recipes::{Change, WorkQueue, update};
 
-use crate::run::{Fallible, Run, ensure};
+use crate::run::{Fallible, Run, ensure, is_confirmed};
 
 const CALLS: usize = 800;
 /// A time at which the first writes of a burst are in flight. The usual round trip takes 10 ms.
@@ -47,8 +47,8 @@ async fn make_calls(
 pub(super) async fn puts(run: &Run, pace: Pace) -> Fallible {
     let queue = WorkQueue::new(&run.connect_client().await?, "/queue")?;
     // This extra item creates the queue's parent nodes. It is subtracted from the count below.
-    _ = queue.put(b"first").await?;
-    let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, async |_| Ok(queue.put(b"job").await? == Put::Done)).await?;
+    queue.put(b"first").await?;
+    let calls = make_calls(run, pace, FIRST_WRITE_MILLIS, async |_| is_confirmed(queue.put(b"job").await)).await?;
     run.record_missing_writes(calls, WorkQueue::new(&run.unmetered_client, "/queue")?.len().await? - 1);
     Ok(())
 }
@@ -56,8 +56,7 @@ pub(super) async fn puts(run: &Run, pace: Pace) -> Fallible {
 pub(super) async fn updates(run: &Run, pace: Pace) -> Fallible {
     run.create_empty_tree().await?;
     let client = run.connect_client().await?;
-    let create =
-        async |number| Ok(update(&client, &format!("/tree/{number}"), |_| Change::set("x")).await?.applied().is_some());
+    let create = async |number| is_confirmed(update(&client, &format!("/tree/{number}"), |_| Change::set("x")).await);
     let calls = make_calls(run, pace, FIRST_UPDATE_MILLIS, create).await?;
     run.record_missing_writes(calls, run.child_count("/tree").await?);
     Ok(())

@@ -37,7 +37,7 @@ pub(super) async fn group(run: &Run) -> Fallible {
         let group = Group::new(client, "/group")?;
         let membership = group.join(name, [0; 500])?;
         let members = group.members()?;
-        run.wait_until(|| members.snapshot().len() == run.scaled(MEMBERS)).await;
+        run.wait_until(|| members.snapshot().is_ok_and(|view| view.len() == run.scaled(MEMBERS))).await;
         Ok((membership, members))
     })
     .await
@@ -49,7 +49,7 @@ pub(super) async fn discovery(run: &Run) -> Fallible {
         let discovery = Discovery::new(client, "/services")?;
         let registration = discovery.register(&ServiceInstance::new("db", name).address(name))?;
         let directory = discovery.directory("db")?;
-        run.wait_until(|| directory.snapshot().len() == run.scaled(MEMBERS)).await;
+        run.wait_until(|| directory.snapshot().is_ok_and(|view| view.len() == run.scaled(MEMBERS))).await;
         Ok((registration, directory))
     })
     .await
@@ -74,7 +74,7 @@ pub(super) async fn rolling_deploy(run: &Run) -> Fallible {
     let follow = async {
         while let Ok(next) = directory.changed(&view).await {
             view = next;
-            run.record_call_outcome(provider.pick().is_some());
+            run.record_call_outcome(provider.pick().is_ok());
         }
         Ok(())
     };

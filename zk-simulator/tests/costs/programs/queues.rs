@@ -11,11 +11,11 @@ use futures_util::future::try_join_all;
 use zk_proto::{
     Instant,
     client::{Client, Error},
-    recipes::{DelayQueue, IdQueue, Item, LockStatus, PriorityQueue, Put, Queue, Settled, WorkQueue},
+    recipes::{DelayQueue, IdQueue, Item, LockStatus, PriorityQueue, Queue, WorkQueue},
 };
 
 use super::holders::work_under_guard;
-use crate::run::{Fallible, Run, ensure, with_background};
+use crate::run::{Fallible, Run, ensure, is_confirmed, with_background};
 
 const PATH: &str = "/queue";
 
@@ -63,15 +63,12 @@ impl<'a> Jobs<'a> {
     async fn new(run: &'a Run) -> Fallible<Self> {
         let jobs = Self { run, queue: WorkQueue::new(&run.unmetered_client, PATH)?, taken: Cell::new(0) };
         jobs.put(1).await?;
-        _ = jobs.queue.take().await?.ack().await?;
+        jobs.queue.take().await?.ack().await?;
         Ok(jobs)
     }
 
     async fn put(&self, count: usize) -> Fallible {
-        ensure(
-            self.queue.put_all(&vec![&timestamped_item(self.run)[..]; count]).await? == Put::Done,
-            "a put has failed",
-        )
+        Ok(self.queue.put_all(&vec![&timestamped_item(self.run)[..]; count]).await?)
     }
 
     /// Runs one worker, which takes and acknowledges items for ever.
@@ -163,8 +160,7 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
     const ITEMS: usize = 20;
     let jobs = Jobs::new(run).await?;
     for number in 0..ITEMS {
-        let put = jobs.queue.put_with_priority(number as i32 % 2, &[number as u8]).await?;
-        ensure(put == Put::Done, "a put has failed")?;
+        jobs.queue.put_with_priority(number as i32 % 2, &[number as u8]).await?;
     }
     let seen = RefCell::new(BTreeSet::new());
     let clients = run.connect_clients(4).await?;
@@ -178,8 +174,8 @@ pub(super) async fn requeue(run: &Run) -> Fallible {
             };
             let is_new = seen.borrow_mut().insert(delivery.item().data()[0]);
             delivery.run(work_under_guard(run, delivery.lost(), delivery.changed(LockStatus::Held))).await??;
-            let settled = if is_new { delivery.requeue_at_tail().await? } else { delivery.ack().await? };
-            run.record_call_outcome(settled == Settled::Done);
+            let settled = if is_new { delivery.requeue_at_tail().await } else { delivery.ack().await };
+            run.record_call_outcome(is_confirmed(settled)?);
         }
         Ok(())
     })
@@ -293,7 +289,7 @@ pub(super) async fn id(run: &Run) -> Fallible {
     let take = async |queue: &IdQueue| {
         let delivery = queue.take().await?;
         let item = delivery.item().clone();
-        delivery.ack().await.map(|_| item)
+        is_confirmed(delivery.ack().await).map(|_| item)
     };
     pass_items(run, |client| IdQueue::new(client, PATH), async |queue, item| queue.put("id", item).await, take).await
 }
@@ -302,8 +298,8 @@ pub(super) async fn id(run: &Run) -> Fallible {
 async fn pass_items<Q>(
     run: &Run,
     open: impl Fn(&Client) -> Result<Q, Error>,
-    put: impl AsyncFn(&Q, &[u8]) -> Result<Put, Error>,
-    take: impl AsyncFn(&Q) -> Result<Item, Error>,
+    put: impl AsyncFn(&Q, &[u8]) -> Result<(), Error>,
+    take: impl AsyncFn(&Q) -> Fallible<Item>,
 ) -> Fallible {
     let taken = Cell::new(0);
     let consumer = async |client| -> Fallible {
@@ -320,10 +316,10 @@ async fn pass_items<Q>(
         let mut attempted_puts = 0;
         let mut confirmed_puts = 0;
         while confirmed_puts < 30 {
-            let is_confirmed = put(&producer, &timestamped_item(run)).await? == Put::Done;
-            run.record_call_outcome(is_confirmed);
+            let is_put = is_confirmed(put(&producer, &timestamped_item(run)).await)?;
+            run.record_call_outcome(is_put);
             attempted_puts += 1;
-            confirmed_puts += usize::from(is_confirmed);
+            confirmed_puts += usize::from(is_put);
             run.sleep_ms(100).await;
         }
         run.wait_until(|| taken.get() >= confirmed_puts).await;

@@ -47,7 +47,7 @@ pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
     for path in &paths {
         run.unmetered_client.set_data(path, data.clone()).await?;
     }
-    let is_updated = |path: &String| cache.get(path).is_some_and(|node| node.stat.version == 1);
+    let is_updated = |path: &String| matches!(cache.get(path), Ok(Some(node)) if node.stat.version == 1);
     // The last node was written last, so checking in reverse finds an outdated node sooner.
     run.measure_wait(run.wait_until(|| paths.iter().rev().all(is_updated))).await;
     Ok(())
@@ -56,7 +56,7 @@ pub(super) async fn changed_cache(run: &Run, client: &Client) -> Fallible {
 /// Loads a release with 200 settings of 60 kB.
 pub(super) async fn large_release(run: &Run, client: &Client) -> Fallible {
     let published = settings(run.scaled(200), vec![0; 60_000].into());
-    _ = ConfigReleases::new(&run.unmetered_client, "/config", RawSettings)?.publish(&published).await?;
+    ConfigReleases::new(&run.unmetered_client, "/config", RawSettings)?.publish(&published).await?;
     run.start_measuring_with_fault_at_ms(MID_LOAD_MS).await;
     let view = run.measure_wait(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.ready()).await?;
     ensure(view.value() == Some(&published), "the release differs from the published one")
@@ -72,7 +72,7 @@ pub(super) async fn node_cache(run: &Run) -> Fallible {
         run,
         |client| NodeCache::new(client, "/node"),
         async |text| run.unmetered_client.set_data("/node", text.as_bytes()).await,
-        |cache, text| cache.current().data().is_some_and(|data| data == text),
+        |cache, text| cache.snapshot().is_ok_and(|view| view.data().is_some_and(|data| data == text)),
     )
     .await
 }
@@ -80,8 +80,13 @@ pub(super) async fn node_cache(run: &Run) -> Fallible {
 pub(super) async fn shared_value(run: &Run) -> Fallible {
     let open = |client: &Client| SharedValue::new(client, "/value", Utf8);
     let writer = open(&run.connect_client().await?)?;
-    follow_changes(run, open, async |text| writer.set(text).await, |value, text| value.current().value() == Some(text))
-        .await
+    follow_changes(
+        run,
+        open,
+        async |text| writer.set(text).await,
+        |value, text| value.current().is_ok_and(|view| view.value() == Some(text)),
+    )
+    .await
 }
 
 pub(super) async fn shared_map(run: &Run) -> Fallible {
@@ -93,7 +98,7 @@ pub(super) async fn shared_map(run: &Run) -> Fallible {
         run,
         open,
         async |text| writer.set("7", text).await,
-        |map, text| map.current().get("7") == Some(text),
+        |map, text| map.current().is_ok_and(|view| view.get("7") == Ok(Some(text))),
     )
     .await
 }
@@ -106,7 +111,7 @@ pub(super) async fn releases(run: &Run) -> Fallible {
         |client| open(client)?.follow(),
         async |text| writer.publish(&settings(10, text.clone().into())).await,
         // All ten settings have the same value, so checking any one is enough.
-        |release, text| release.current().value().is_some_and(|settings| settings["7"] == text),
+        |release, text| release.current().is_ok_and(|view| view.value().is_some_and(|settings| settings["7"] == text)),
     )
     .await
 }
@@ -123,14 +128,14 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
 
     let by_tree = async {
         let mut view = tree.synced().await?;
-        while view.get(LAST).is_none() {
+        while view.get(LAST)?.is_none() {
             view = tree.changed(&view).await?;
         }
         Ok(())
     };
     let by_children = async {
         let mut view = children.synced().await?;
-        while view.get("19").is_none() {
+        while view.get("19")?.is_none() {
             view = children.changed(&view).await?;
         }
         ensure(children.settled(Duration::from_millis(200)).await?.len() == 20, "the cache lacks nodes")
@@ -145,7 +150,7 @@ pub(super) async fn cache_waits(run: &Run, client: &Client) -> Fallible {
         }
     };
     let by_view = async {
-        let mut view = node.current();
+        let mut view = node.snapshot()?;
         while view.data().is_none() {
             view = node.changed(&view).await?;
         }
@@ -198,7 +203,7 @@ pub(super) async fn caught_up(run: &Run, client: &Client) -> Fallible {
             changed.iter().fold(run.unmetered_client.multi(), |writes, path| writes.set_data(path, b"new", None));
         writes.await?;
         let view = run.measure_wait(cache.caught_up()).await?;
-        let shows_write = |path: &String| view.get(path).is_some_and(|node| node.data == "new");
+        let shows_write = |path: &String| matches!(view.get(path), Ok(Some(node)) if node.data == "new");
         ensure(changed.iter().all(shows_write), "the view lacks a write")?;
     }
     Ok(())

@@ -44,6 +44,6 @@ impl Line {
         let credentials = client.session_ticket().unwrap();
         let other = with_timeout(self.context.builder(&self.direct).resume(credentials).connect()).await.unwrap();
         assert_eq!(other.session(), client.session(), "the session was resumed");
-        with_timeout(other.close()).await;
+        with_timeout(other.close()).await.unwrap();
     }
 }

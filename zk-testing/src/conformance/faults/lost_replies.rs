@@ -48,7 +48,7 @@ pub async fn losing_replies(context: &TestContext, mut scenario: impl AsyncFnMut
         // Creates the run's node without the proxy.
         let direct = context.connect(&context.below(&context.address().to_string())).await;
         direct.create(&path, b"").await.unwrap();
-        with_timeout(direct.close()).await;
+        with_timeout(direct.close()).await.unwrap();
 
         let run = Arc::new(ProxiedRun::default());
         let shared = Arc::clone(&run);

@@ -18,7 +18,7 @@ use tokio::{
 };
 use zk_proto::{
     Instant, Server,
-    client::{self, Driver, Io},
+    client::{self, ClockedDriver, Driver, Io},
 };
 
 use super::{
@@ -33,8 +33,8 @@ const DRIVER_RESUME_DELAY: Duration = Duration::from_millis(1);
 
 /// Runs the driver of the client `peer`, except while its simulated process is *halted*: paused by
 /// a fault, or ended.
-pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
-    let any_thread_clock = install_clock(&mut driver, shared.clock);
+pub(super) async fn drive(driver: Driver, shared: Arc<Shared>, peer: Arc<Peer>) {
+    let (driver, any_thread_clock) = install_clock(driver, shared.clock);
     let io = ClusterIo { shared: shared.clone(), peer: peer.clone(), any_thread_clock };
     let driver_loop = pin!(client::drive(driver, io));
     let mut haltable_loop = pin!(peer.lifecycle.run_while_alive(driver_loop, DRIVER_RESUME_DELAY));
@@ -52,8 +52,8 @@ pub(super) async fn drive(mut driver: Driver, shared: Arc<Shared>, peer: Arc<Pee
     }
 }
 
-/// Makes the driver use the cluster's clock. Returns a function that reads it from any thread.
-fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant + Send + Sync> {
+/// Makes the driver use the cluster's clock. Also returns a function that reads it from any thread.
+fn install_clock(mut driver: Driver, clock: Clock) -> (ClockedDriver, Arc<dyn Fn() -> Instant + Send + Sync>) {
     // An origin lets callers convert the driver's times, such as a guard's deadline, to another
     // `Instant` type. Set one for tokio's type and one for that of `std`.
     driver.set_origin(clock.origin());
@@ -69,8 +69,7 @@ fn install_clock(driver: &mut Driver, clock: Clock) -> Arc<dyn Fn() -> Instant +
         let _runtime_guard = runtime.enter();
         clock.now()
     };
-    driver.set_clock(any_thread_clock.clone());
-    Arc::new(any_thread_clock)
+    (driver.with_clock(any_thread_clock.clone()), Arc::new(any_thread_clock))
 }
 
 struct ClusterIo {

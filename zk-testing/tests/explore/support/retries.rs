@@ -4,8 +4,8 @@ use zk_proto::ErrorCode;
 
 /// Returns whether `error` is of a kind that injected faults cause, unlike `NoNode`, for example.
 pub(crate) fn is_caused_by_fault(error: &zk_proto::Error) -> bool {
-    use zk_proto::Error::{Ended, Lost, SessionChanged, TimedOut};
-    matches!(error, Lost | Ended { .. } | SessionChanged | TimedOut { .. })
+    use zk_proto::ErrorKind::{Ended, Lost, SessionChanged, TimedOut};
+    matches!(error.kind(), Lost | Ended { .. } | SessionChanged | TimedOut { .. })
         || error.code() == Some(ErrorCode::ThrottledOp)
 }
 

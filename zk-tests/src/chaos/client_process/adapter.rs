@@ -67,7 +67,8 @@ impl AdapterRuntime {
     }
 
     pub(super) fn close(self, clients: Vec<Client>) {
-        clients.into_iter().for_each(|client| client.close().wait());
+        // A close may stay unconfirmed, because the run may have left a server down.
+        clients.into_iter().for_each(|client| _ = client.close().wait());
         if let Self::Tokio(runtime) = self {
             runtime.shutdown_timeout(Duration::from_secs(1));
         }

@@ -19,7 +19,7 @@ use std::thread;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use zk_proto::client::Builder;
+use zk_proto::client::{Builder, Error, ErrorKind};
 use zk_testing::sim::Rng;
 
 pub(crate) use adapter::Adapter;
@@ -172,4 +172,35 @@ fn read_commands(stream: TcpStream, phase: Arc<SharedPhase>) {
         // The main process has ended.
         std::process::exit(0);
     });
+}
+
+/// Returns whether an `ack` has failed because another client has deleted the claimed item. Only
+/// the message tells that from a lost claim, which any expiry can cause.
+fn was_deleted_while_claimed(error: &Error) -> bool {
+    *error.kind() == ErrorKind::NotHeld && error.to_string().contains("another client has deleted the item")
+}
+
+#[cfg(test)]
+mod tests {
+    use zk_blocking::{Wait, recipes::WorkQueue};
+    use zk_testing::TestServer;
+
+    use super::*;
+
+    #[test]
+    fn a_deleted_item_is_told_from_a_lost_claim() {
+        let server = TestServer::start().unwrap();
+        let client = zk_blocking::connect(&server.connect_string()).unwrap();
+        let queue = WorkQueue::new(&client, "/jobs").unwrap();
+        let put_and_take = || queue.put(b"").wait().and_then(|()| queue.take().wait()).unwrap();
+
+        let delivery = put_and_take();
+        client.delete(delivery.item().path()).wait().unwrap();
+        assert!(was_deleted_while_claimed(&delivery.ack().wait().unwrap_err()));
+
+        let delivery = put_and_take();
+        server.expire_sessions();
+        delivery.lost().wait();
+        assert!(!was_deleted_while_claimed(&delivery.ack().wait().unwrap_err()));
+    }
 }

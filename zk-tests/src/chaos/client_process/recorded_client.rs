@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use zk_proto::{
     Instant, SessionId,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::{CreateMode, ErrorCode},
     record::Stat,
     session::State,
@@ -90,14 +90,19 @@ impl RecordedClient {
     /// Waits for a session, until [`Phase::Run`] ends.
     pub(super) async fn session_while_running(&self) -> Option<SessionId> {
         while self.is_workload_running() {
-            match self.zk.timeout(Duration::from_millis(500), self.zk.connected()).await {
-                Ok(Ok(())) => return self.zk.session(),
-                Ok(Err(_)) => return None,
+            match self.within(Duration::from_millis(500), self.zk.connected()).await {
+                Some(Ok(())) => return self.zk.session(),
+                Some(Err(_)) => return None,
                 // Timed out: check the phase again.
-                Err(_) => {}
+                None => {}
             }
         }
         None
+    }
+
+    /// Returns the output of `future`, or `None` if `limit` passes or the client ends first.
+    pub(super) async fn within<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
+        self.zk.timeout(limit, async { Ok::<_, Error>(future.await) }).await.ok()
     }
 
     pub(super) fn next_op_id(&self) -> OpId {
@@ -156,7 +161,7 @@ impl RecordedClient {
             Err(error) => Outcome::Unknown(error.to_string()),
         };
         self.record_end(id, outcome);
-        if let Err(Error::Malformed(error)) = &result {
+        if let Err(ErrorKind::Malformed(error)) = result.as_ref().map_err(Error::kind) {
             self.report_violation(format!("op {id}: {error}"));
         }
         self.measure_clock_offset();
@@ -246,9 +251,9 @@ impl RecordedClient {
         let call = Call::Get { path: path.to_owned(), sync: false };
         let read = self.zk.get_data(path).in_session(session).into_future();
         let work = async {
-            match self.zk.timeout(limit, read).await {
-                Ok(read) => read.map(|(data, stat)| Some(NodeRevision::new(&stat, writer_of(&data)))),
-                Err(_) => Ok(None),
+            match self.within(limit, read).await {
+                Some(read) => read.map(|(data, stat)| Some(NodeRevision::new(&stat, writer_of(&data)))),
+                None => Ok(None),
             }
         };
         let to_outcome = |revision: &Option<NodeRevision>| match revision {

@@ -109,7 +109,7 @@ pub(super) fn differences(trees: &[Tree]) -> Vec<Violation> {
 
 #[cfg(test)]
 mod tests {
-    use zk_proto::{Zxid, code::ErrorCode, record::Stat};
+    use zk_proto::{ErrorKind, Zxid, code::ErrorCode, record::Stat};
 
     use super::*;
 
@@ -123,7 +123,7 @@ mod tests {
         let usual = tree_with("data", Stat::default(), "world:anyone:r");
         let unusual = [
             Tree::new(),
-            Tree::from([("/a".to_owned(), Err(Error::Server(ErrorCode::NoAuth)))]),
+            Tree::from([("/a".to_owned(), Err(ErrorKind::Server(ErrorCode::NoAuth).into()))]),
             tree_with("other", Stat::default(), "world:anyone:r"),
             tree_with("data", Stat { pzxid: Zxid(1), ..Stat::default() }, "world:anyone:r"),
             tree_with("data", Stat::default(), "world:anyone:rw"),

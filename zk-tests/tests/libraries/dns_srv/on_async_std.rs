@@ -3,7 +3,7 @@
 use super::support::DnsServer;
 use zk_async_std::{
     AsyncStd, AsyncStdIo,
-    embedding::{Driver, Runtime, drive},
+    embedding::{Driver, Io, Runtime, drive},
 };
 use zk_testing::TestServer;
 
@@ -16,7 +16,8 @@ impl Runtime for WithTestDns {
     }
 
     fn start(&self, driver: Driver) {
-        async_std::task::spawn(drive(driver, AsyncStdIo::new().name_server(self.0.address)));
+        let io = AsyncStdIo::new().name_server(self.0.address);
+        async_std::task::spawn(drive(driver.with_clock(move || io.now()), io));
     }
 }
 

@@ -4,7 +4,7 @@ use super::support::DnsServer;
 use zk_testing::TestServer;
 use zk_tokio::{
     Tokio, TokioIo,
-    embedding::{Driver, Runtime, drive},
+    embedding::{Driver, Io, Runtime, drive},
 };
 
 /// Runs clients on tokio with the test's DNS server as their resolver.
@@ -16,7 +16,8 @@ impl Runtime for WithTestDns {
     }
 
     fn start(&self, driver: Driver) {
-        tokio::spawn(drive(driver, TokioIo::new().name_server(self.0.address)));
+        let io = TokioIo::new().name_server(self.0.address);
+        tokio::spawn(drive(driver.with_clock(move || io.now()), io));
     }
 }
 

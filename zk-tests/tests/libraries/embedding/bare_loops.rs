@@ -201,7 +201,9 @@ fn the_documented_handler_watches_again_after_a_restart_and_an_expiry() {
                     let other = zk_blocking::connect(&server.connect_string()).unwrap();
                     other.create("/config", b"").wait().unwrap();
                 }
-                (Event::Watch { event, .. }, 3) if event.kind == WatchedEventKind::NodeCreated => session.close(),
+                (Event::Watch { event: Ok(event), .. }, 3) if event.kind == WatchedEventKind::NodeCreated => {
+                    session.close()
+                }
                 _ => {}
             }
             bare_loop::watch_config(event, session);

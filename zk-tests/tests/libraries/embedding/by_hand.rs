@@ -106,7 +106,7 @@ fn a_client_in_a_calloop_survives_a_cut_connection_and_leaves_a_silent_server() 
                 // If calloop still held the old socket, the server would count two connections.
                 client.exists("/").await.unwrap();
                 assert_eq!(server.connections(), 1);
-                client.close().await;
+                client.close().await.unwrap();
             });
         }
     });

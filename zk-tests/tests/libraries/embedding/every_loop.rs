@@ -73,10 +73,10 @@ const LOOPS: &[(&str, StartClient)] = &[
     }),
     ("calloop_loop", |servers, timeout| spawn_loop_thread(servers, timeout, |_, driver| _ = run_calloop(driver))),
     ("toy_executor", |servers, timeout| {
-        spawn_loop_thread(servers, timeout, |_, mut driver| {
+        spawn_loop_thread(servers, timeout, |_, driver| {
             let executor = Executor::new().unwrap();
-            let io = ToyIo::new(&executor, &mut driver);
-            executor.spawn(async { _ = drive(driver, io).await });
+            let io = ToyIo::new(&executor);
+            executor.spawn(async { _ = drive(driver.with_clock(io.clock()), io).await });
             executor.run().unwrap();
         })
     }),
@@ -200,7 +200,7 @@ fn the_loops_of_clients_write_and_run_timers_under_steady_input() {
 
         flood.is_stopped.store(true, SeqCst);
         assert!(flood.events.load(SeqCst) < STARVATION_LIMIT, "{name}");
-        block_on_with_timeout(name, client.close());
+        block_on_with_timeout(name, client.close()).unwrap();
     }
 }
 
@@ -222,7 +222,7 @@ fn a_guard_ends_in_time_while_its_loop_is_blocked() {
 
         assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed), "{name}");
         drop(unblock);
-        block_on_with_timeout(name, client.close());
+        block_on_with_timeout(name, client.close()).unwrap();
     };
     // async-std and smol are left out: the task would block an executor that other tests share.
     let own_threads = LOOPS.iter().filter(|(name, _)| !matches!(*name, "zk-async-std" | "smol_io"));

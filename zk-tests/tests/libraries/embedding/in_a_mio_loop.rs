@@ -109,7 +109,7 @@ fn changes_reach_visitors_after_a_reconnect() {
 fn the_service_survives_a_session_expiry() {
     with_service(|service, client, server| {
         let mut visitor = Visitor::connect(service);
-        client.set_data("/greeting", b"before").wait_timeout(TIMEOUT).unwrap().unwrap();
+        client.set_data("/greeting", b"before").wait_timeout(TIMEOUT).unwrap();
         assert_eq!(visitor.read_line(), "before");
 
         server.expire_sessions();
@@ -124,7 +124,7 @@ fn a_large_node_passes_in_pieces_through_all_sockets() {
     with_service(|service, client, _| {
         let mut visitor = Visitor::connect(service);
 
-        client.set_data("/greeting", text.as_bytes()).wait_timeout(TIMEOUT).unwrap().unwrap();
+        client.set_data("/greeting", text.as_bytes()).wait_timeout(TIMEOUT).unwrap();
 
         // `assert_eq!` would print megabytes on failure.
         assert!(visitor.read_line() == text);
@@ -145,7 +145,7 @@ fn a_visitor_that_never_reads_delays_no_other() {
         assert_eq!(refused.kind(), ErrorKind::WouldBlock);
 
         let mut visitor = Visitor::connect(service);
-        client.set_data("/greeting", b"still here").wait_timeout(TIMEOUT).unwrap().unwrap();
+        client.set_data("/greeting", b"still here").wait_timeout(TIMEOUT).unwrap();
         assert_eq!(visitor.read_line(), "still here");
     });
 }

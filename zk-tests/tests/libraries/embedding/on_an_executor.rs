@@ -38,7 +38,7 @@ fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
         let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(SHORT_SESSION_TIMEOUT);
         let client = builder.with_runtime(runtime).connect().await.unwrap();
         survive_a_cut_and_silence(&client, &server).await;
-        client.close().await;
+        client.close().await.unwrap();
         assert_no_sessions_or_nodes(&server);
     }
     smol::block_on(survive(smol_io::OnSmol));
@@ -49,12 +49,12 @@ fn clients_on_smol_and_compio_survive_a_cut_connection_and_a_silent_server() {
 fn the_toy_executor_runs_heartbeats_and_timeouts() {
     let server = Rc::new(TestServer::start().unwrap());
     let builder = Builder::new(&server.connect_string()).unwrap().session_timeout(SHORT_SESSION_TIMEOUT);
-    let (client, mut driver) = builder.build([7; 32]);
+    let (client, driver) = builder.build([7; 32]);
     let executor = Executor::new().unwrap();
     let is_done = Rc::new(Cell::new(false));
 
-    let io = ToyIo::new(&executor, &mut driver);
-    let driving = drive(driver, io);
+    let io = ToyIo::new(&executor);
+    let driving = drive(driver.with_clock(io.clock()), io);
     executor.spawn(async { _ = driving.await });
     executor.spawn({
         let server = server.clone();
@@ -71,7 +71,7 @@ fn the_toy_executor_runs_heartbeats_and_timeouts() {
             while !matches!(states.next().await, Some(State::Suspended { cause: DisconnectReason::Silence, .. })) {}
             server.resume();
             client.connected().await.unwrap();
-            client.close().await;
+            client.close().await.unwrap();
             is_done.set(true);
         }
     });
@@ -93,7 +93,7 @@ fn large_requests_and_replies_arrive_whole_on_compio() {
         for read in reads {
             assert!(read.await.unwrap().0 == data);
         }
-        client.close().await;
+        client.close().await.unwrap();
     });
     assert_no_sessions_or_nodes(&server);
 }

@@ -10,7 +10,7 @@ use std::{
 use bytes::BytesMut;
 use zk_proto::{
     Instant, LinkId, Machine, Pump, Server, Transmit, Wants,
-    client::{Builder, Client, Driver},
+    client::{Builder, Client, ClockedDriver},
     recipes::{Lock, LockGuard, LockStatus, Loss},
 };
 
@@ -18,8 +18,8 @@ use crate::virtual_server::{Stream, StreamBehaviour, VirtualServer};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// A wrapper that implements only the required methods.
-struct Wrapper(Driver);
+/// A wrapper that implements only the required methods, and does not forward `poll_work`.
+struct Wrapper(ClockedDriver);
 
 impl Machine for Wrapper {
     fn handle_connected(&mut self, link: LinkId, now: Instant) {
@@ -49,6 +49,9 @@ impl Machine for Wrapper {
     fn poll_transmit(&mut self, link: LinkId, now: Instant) -> Option<Transmit> {
         self.0.poll_transmit(link, now)
     }
+    fn poll_work(&mut self, _: &mut Context<'_>, _: Instant) -> Poll<()> {
+        Poll::Pending
+    }
 }
 
 struct EventLoop {
@@ -62,7 +65,9 @@ impl EventLoop {
     /// Returns a loop whose client has held a lock for a second.
     fn with_lock() -> (Self, Client, LockGuard) {
         let (client, driver) = Builder::new("zk").unwrap().build([7; 32]);
-        let mut this = Self { server: VirtualServer::new(), machine: Wrapper(driver), pump: Pump::default(), turns: 0 };
+        let server = VirtualServer::new();
+        let machine = Wrapper(driver.with_clock(server.clock()));
+        let mut this = Self { server, machine, pump: Pump::default(), turns: 0 };
         let guard = this.run_until(Lock::new(&client, "/lock").unwrap().acquire()).unwrap();
         this.run_for(SECOND);
         (this, client, guard)

@@ -16,7 +16,7 @@ fn prometheus_reads_every_sample_of_the_metrics() {
     client.get_data("/").wait().unwrap();
     client.get_data("/missing").wait().unwrap_err();
     server.cut_connections();
-    let _watcher = client.exists("/").watch().resend().wait().unwrap();
+    let _watcher = client.exists("/").watch().wait().unwrap();
     let text = client.metrics().to_prometheus();
 
     // The script prints a line for each sample: its type, name, label values and value.

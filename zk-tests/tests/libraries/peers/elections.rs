@@ -104,7 +104,7 @@ fn candidates_lead_in_turn() {
         let observation = election.observer(&observing_client).observe();
         let wait_for_leader = |id: &str| {
             let mut seen = observation.now();
-            while seen.leader().is_none_or(|leader| leader.id() != id) {
+            while !matches!(seen.leader(), Ok(Some(leader)) if leader.id() == id) {
                 seen = block_on(observation.changed(&seen));
             }
             seen
@@ -119,7 +119,7 @@ fn candidates_lead_in_turn() {
         assert!(!candidacy.is_leading());
 
         election.request(&first, "resign");
-        let term = block_on(candidacy.gained()).unwrap();
+        let term = block_on(candidacy.gained()).unwrap().clone();
         election.wait_for_candidates(&client, &["ours", "last"]);
         assert_eq!(election.ask_if_leading(&last), "no");
         assert_eq!(election.leader(&last), "ours");
@@ -135,7 +135,7 @@ fn candidates_lead_in_turn() {
         election.wait_for_candidates(&client, &["last", "ours"]);
         assert!(!candidacy.is_leading());
         election.request(&last, "resign");
-        let next = block_on(candidacy.gained()).unwrap();
+        let next = block_on(candidacy.gained()).unwrap().clone();
         assert!(next.fencing_token() > term.fencing_token());
 
         election.join(&first, "again");
@@ -156,7 +156,7 @@ fn the_end_of_a_process_ends_its_leadership() {
         let candidacy = election.our_latch(&client, "ours").campaign();
         election.wait_for_candidates(&client, &["victim", "ours"]);
         killable_peer.kill();
-        block_on(candidacy.gained()).unwrap();
+        _ = block_on(candidacy.gained()).unwrap();
         drop(candidacy);
         election.wait_for_candidates(&client, &[]);
 
@@ -164,7 +164,7 @@ fn the_end_of_a_process_ends_its_leadership() {
         // over.
         let proxied_client = context.proxied_client();
         let candidacy = election.our_latch(&proxied_client.client, "disposable").campaign();
-        let term = block_on(candidacy.gained()).unwrap();
+        let term = block_on(candidacy.gained()).unwrap().clone();
         election.join(&peer, "peer");
         election.wait_for_candidates(&client, &["disposable", "peer"]);
         proxied_client.disconnect_permanently();
@@ -178,7 +178,7 @@ fn peers_see_proclaimed_data_but_it_stalls_curators_latch() {
     run_in_parallel(&PeerElection::ALL, |election, context, client| {
         let peer = context.peer(election.library());
         let candidacy = election.our_latch(&client, "ours").campaign();
-        let term = block_on(candidacy.gained()).unwrap();
+        let term = block_on(candidacy.gained()).unwrap().clone();
         election.join(&peer, "peer");
         election.wait_for_candidates(&client, &["ours", "peer"]);
         // The peer must be watching before the data changes. The other watch is the leader's own.

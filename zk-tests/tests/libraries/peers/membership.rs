@@ -28,7 +28,8 @@ fn wait_for_members(members: &Members, expected: &[&str]) -> Vec<String> {
     while view.iter().map(|member| &*member.id).collect::<BTreeSet<_>>() != expected.iter().copied().collect() {
         view = block_on(members.changed(&view)).unwrap();
     }
-    let mut all: Vec<_> = view.iter().map(|one| format!("{}={}", one.id, one.payload.escape_ascii())).collect();
+    let mut all: Vec<_> =
+        view.iter().map(|one| format!("{}={}", one.id, one.payload().unwrap().escape_ascii())).collect();
     all.sort();
     all
 }
@@ -134,7 +135,7 @@ fn curator_recreates_the_node_when_our_session_ends() {
     proxied_client.disconnect_permanently();
     // Wait until another session owns the node.
     loop {
-        let (stat, mut watcher) = client.exists("/node").watch().wait().unwrap();
+        let (stat, watcher) = client.exists("/node").watch().wait().unwrap();
         match stat {
             Some(stat) if stat.ephemeral_owner != our_session => break,
             Some(_) | None => _ = block_on(watcher.changed()),
@@ -226,7 +227,7 @@ fn without_enabled_omits_the_field_so_readers_see_an_enabled_instance() {
     assert_eq!(peer.request("service list /s web"), "one=http://host:81=text");
     let directory = discovery(&client).directory("web").unwrap();
     let view = wait_until(&directory, |view| view.len() == 1);
-    assert!(view.iter().all(|found| found.enabled));
+    assert!(view.iter().all(|found| found.unwrap().enabled));
 }
 
 #[test]
@@ -238,7 +239,7 @@ fn our_client_reads_curators_instances() {
 
     peer.request("service register /s web one host 80 text");
     let view = wait_until(&directory, |view| view.len() == 1);
-    let found = view.iter().next().unwrap();
+    let found = view.iter().next().unwrap().unwrap();
     let expected = web_instance("one").registered_at_ms(found.registered_at_ms);
     assert_eq!(&found.instance, &expected);
     assert_eq!(&*found.node, "one");
@@ -248,12 +249,12 @@ fn our_client_reads_curators_instances() {
     assert_eq!(found.uri(|_| None).as_deref(), Some("http://host:80"));
 
     peer.request("service update /s web one host 81 other");
-    let view = wait_until(&directory, |view| view.iter().any(|found| found.port == Some(81)));
-    assert_eq!(view.iter().next().unwrap().payload, Some("other".into()));
+    let view = wait_until(&directory, |view| view.iter().any(|found| found.unwrap().port == Some(81)));
+    assert_eq!(view.iter().next().unwrap().unwrap().payload, Some("other".into()));
     peer.request("service register /s web two host 80 text static");
     let view = wait_until(&directory, |view| view.len() == 2);
-    assert!(view.iter().any(|found| found.service_type == ServiceType::Static && found.id == "two"));
-    assert!(view.unreadable().is_empty());
+    assert!(view.iter().flatten().any(|found| found.service_type == ServiceType::Static && found.id == "two"));
+    assert!(view.iter().all(|found| found.is_ok()));
     peer.request("service unregister /s web one host 81 other");
     wait_until(&directory, |view| view.len() == 1);
 }

@@ -7,7 +7,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use zk_blocking::recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken};
+use zk_blocking::recipes::{DelayQueue, PriorityLayout, PriorityQueue, Queue, QueueLayout, Taken};
 
 use super::prelude::*;
 
@@ -24,9 +24,9 @@ fn a_simple_queue_is_filled_and_emptied_by_either_side() {
     let (context, client) = context_and_client();
     let curator = context.curator();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Simple);
-    assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
+    block_on(queue.put(b"one")).unwrap();
     curator.request("simple offer /queue two");
-    assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
+    block_on(queue.put(b"three")).unwrap();
     curator.request("simple offer /queue four");
     assert_eq!(curator.request("simple peek /queue"), "one");
     assert_eq!(block_on(queue.peek()).unwrap().unwrap().data(), "one");
@@ -40,7 +40,7 @@ fn a_simple_queue_is_filled_and_emptied_by_either_side() {
 
     let waiting = curator.start_request("simple take /queue");
     waiting.assert_waiting();
-    assert_eq!(block_on(queue.put(b"five")).unwrap(), Put::Done);
+    block_on(queue.put(b"five")).unwrap();
     assert_eq!(waiting.answer(), "five");
     let our_consumer = queue.clone();
     let mut waiting = PolledFuture::new(&client, async move { our_consumer.take().await.unwrap() });
@@ -57,7 +57,7 @@ fn competing_consumers_take_each_item_exactly_once() {
     let second_peer = context.curator();
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Simple);
     for item in 0..ITEMS {
-        assert_eq!(block_on(queue.put(item.to_string().as_bytes())).unwrap(), Put::Done);
+        block_on(queue.put(item.to_string().as_bytes())).unwrap();
     }
     // Each of the three consumers polls often enough to empty the queue alone.
     let theirs: Vec<_> = (0..ITEMS)
@@ -81,11 +81,11 @@ fn kazoos_queue_is_filled_and_emptied_by_either_side() {
     let priority_queue = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Kazoo);
     // Lower numbers are taken first. `one` and `two` get kazoo's default priority of 100, so they
     // come after the items with the priorities 0, 5 and 6.
-    assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
+    block_on(queue.put(b"one")).unwrap();
     kazoo.request("queue put /queue two");
     kazoo.request("queue put /queue urgent 5");
-    assert_eq!(block_on(priority_queue.put(6, b"less urgent")).unwrap(), Put::Done);
-    assert_eq!(block_on(priority_queue.put(0, b"fire")).unwrap(), Put::Done);
+    block_on(priority_queue.put(6, b"less urgent")).unwrap();
+    block_on(priority_queue.put(0, b"fire")).unwrap();
     assert_eq!(kazoo.request("queue length /queue"), "5");
 
     assert_eq!(kazoo.request("queue get /queue"), "fire");
@@ -111,13 +111,13 @@ fn curators_queue_is_filled_and_emptied_by_either_side() {
     let queue = Queue::new(&client, "/queue").unwrap().layout(QueueLayout::Curator);
     producer.request("queue open /queue");
     producer.request("queue put /queue one");
-    assert_eq!(block_on(queue.put(b"two")).unwrap(), Put::Done);
+    block_on(queue.put(b"two")).unwrap();
     assert_eq!(text(block_on(queue.take()).unwrap()), "one");
     consumer.request("queue consume /queue");
     assert_eq!(consumer.request("queue next /queue"), "two");
     consumer.request("queue done /queue");
 
-    assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
+    block_on(queue.put(b"three")).unwrap();
     assert_eq!(consumer.request("queue next /queue"), "three");
     // The consumer works on that item, and takes no other meanwhile.
     producer.request("queue put /queue four");
@@ -133,7 +133,7 @@ fn curators_priorities_order_items_for_either_side() {
     let queue = PriorityQueue::new(&client, "/queue").unwrap().layout(PriorityLayout::Curator);
     producer.request("priority open /queue");
     let put_by_our_client = |priority: i32| {
-        assert_eq!(block_on(queue.put(priority, priority.to_string().as_bytes())).unwrap(), Put::Done);
+        block_on(queue.put(priority, priority.to_string().as_bytes())).unwrap();
     };
     // The arguments are the item's text and its priority.
     let put_by_curator = |priority: i32| producer.request(&format!("priority put /queue {priority} {priority}"));
@@ -177,7 +177,7 @@ fn items_are_delayed_for_either_side() {
     assert_eq!(text(block_on(queue.take()).unwrap()), "past");
 
     let due = SystemTime::now() + Duration::from_millis(300);
-    assert_eq!(block_on(queue.put(due, b"ours")).unwrap(), Put::Done);
+    block_on(queue.put(due, b"ours")).unwrap();
     consumer.request("delay consume /queue");
     assert_eq!(consumer.request("delay next /queue"), "ours");
     assert!(SystemTime::now() >= due - Duration::from_millis(1));

@@ -4,8 +4,8 @@
 //! Peers take text requests such as `semaphore try PATH MAX_LEASES`.
 
 use zk_blocking::{
-    Client, Wait,
-    recipes::{Lease, Maximum, Semaphore, SemaphoreError, SemaphoreLayout},
+    Client, ErrorKind, Wait,
+    recipes::{Lease, Maximum, Semaphore, SemaphoreLayout},
 };
 
 use super::prelude::*;
@@ -235,7 +235,7 @@ fn our_client_and_kazoo_refuse_another_maximum() {
     let semaphore = |path, max| Semaphore::new(&client, path, max).unwrap().layout(SemaphoreLayout::Kazoo);
     kazoo.request("semaphore acquire /theirs 2");
     let refused = block_on(semaphore("/theirs", 3).acquire()).unwrap_err();
-    assert_eq!(refused, SemaphoreError::OtherMaximum { stored: 2, max: 3 });
+    assert_eq!(*refused.kind(), ErrorKind::OtherMaximum { stored: 2, max: 3 });
     let _lease = block_on(semaphore("/theirs", 2).acquire()).unwrap();
 
     // Create the parent of the semaphore's internal lock as a persistent node. Our client would

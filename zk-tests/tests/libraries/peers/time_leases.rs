@@ -6,8 +6,8 @@
 use std::time::{Duration, SystemTime};
 
 use zk_blocking::{
-    Client, Wait,
-    recipes::{Leased, MultiTimeLease, TimeLease},
+    Client, ErrorKind, Wait,
+    recipes::{MultiTimeLease, TimeLease},
 };
 
 use super::prelude::*;
@@ -26,14 +26,14 @@ enum LeaseAttempt {
 
 #[track_caller]
 fn obtain_for_an_hour(lease: &TimeLease) -> LeaseAttempt {
-    match block_on(lease.try_obtain(HOUR)).unwrap() {
-        Leased::Obtained { .. } => LeaseAttempt::Obtained,
-        Leased::Held { holder, until } => {
+    let Err(error) = block_on(lease.obtain_now(HOUR)) else { return LeaseAttempt::Obtained };
+    match error.kind() {
+        ErrorKind::NotAcquired { holder: Some(holder), until: Some(until), .. } => {
             let remaining = until.duration_since(SystemTime::now()).expect("a held lease ends in the future");
             assert!(remaining <= HOUR, "{remaining:?}");
-            LeaseAttempt::HeldBy(holder)
+            LeaseAttempt::HeldBy(holder.clone())
         }
-        other => panic!("{other:?}"),
+        _ => panic!("{error}"),
     }
 }
 

@@ -7,7 +7,7 @@
 
 use zk_blocking::{
     Client,
-    recipes::{Delivery, IdQueue, Put, Settled, WorkLayout, WorkQueue},
+    recipes::{Delivery, IdQueue, WorkLayout, WorkQueue},
 };
 
 use super::prelude::*;
@@ -34,10 +34,10 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     let kazoo = context.kazoo();
     let other = context.kazoo();
     let queue = kazoo_work_queue(&client);
-    assert_eq!(block_on(queue.put(b"one")).unwrap(), Put::Done);
+    block_on(queue.put(b"one")).unwrap();
     kazoo.request("locking put /queue two");
     // Lower numbers go first, and kazoo's default priority is 100.
-    assert_eq!(block_on(queue.put_with_priority(7, b"urgent")).unwrap(), Put::Done);
+    block_on(queue.put_with_priority(7, b"urgent")).unwrap();
 
     assert_eq!(kazoo.request("locking get /queue"), "urgent");
     let one = block_on(queue.take()).unwrap();
@@ -56,7 +56,7 @@ fn our_client_and_kazoo_respect_each_others_claims() {
     block_on(one.nack()).unwrap();
     assert_eq!(waiting.answer(), "one");
 
-    assert_eq!(block_on(two.ack()).unwrap(), Settled::Done);
+    block_on(two.ack()).unwrap();
     assert_eq!(kazoo.request("locking holds /queue"), "yes");
     // Unlike Curator's `consume`, kazoo's acknowledges the item that the peer holds.
     assert_eq!(kazoo.request("locking consume /queue"), "yes");
@@ -72,9 +72,9 @@ fn kazoo_and_curator_ignore_the_marker_of_a_worker() {
     let (context, client) = context_and_client();
     let kazoo = context.kazoo();
     let curator = context.curator();
-    assert_eq!(block_on(kazoo_work_queue(&client).put(b"one")).unwrap(), Put::Done);
+    block_on(kazoo_work_queue(&client).put(b"one")).unwrap();
     let curator_queue = WorkQueue::new(&client, "/other").unwrap().layout(WorkLayout::Curator);
-    assert_eq!(block_on(curator_queue.put(b"two")).unwrap(), Put::Done);
+    block_on(curator_queue.put(b"two")).unwrap();
     // The parents of kazoo's claims and of Curator's.
     for claims in ["/queue/taken", "/claims"] {
         block_on(client.create(claims, b"").into_future()).unwrap();
@@ -93,7 +93,7 @@ fn an_item_of_a_killed_worker_is_delivered_again() {
     run_in_parallel(&Library::ALL, |library, context, client| {
         let killable_peer = context.killable_peer(library);
         let queue = if library == Library::Kazoo { kazoo_work_queue(&client) } else { curator_work_queue(&client) };
-        assert_eq!(block_on(queue.put(b"item")).unwrap(), Put::Done);
+        block_on(queue.put(b"item")).unwrap();
         if library == Library::Kazoo {
             assert_eq!(killable_peer.request("locking get /queue"), "item");
         } else {
@@ -131,7 +131,7 @@ fn our_client_and_curator_respect_each_others_claims() {
     let queue = curator_work_queue(&client);
     producer.request("queue open /queue /claims");
     producer.request("queue put /queue one");
-    assert_eq!(block_on(queue.put(b"two")).unwrap(), Put::Done);
+    block_on(queue.put(b"two")).unwrap();
     let one = block_on(queue.take()).unwrap();
     assert_eq!(item_text(&one), "one");
     consumer.request("queue consume /queue /claims");
@@ -142,7 +142,7 @@ fn our_client_and_curator_respect_each_others_claims() {
     let mut waiting = start_take(&client, queue.clone());
     waiting.assert_waiting();
     // Curator is still busy with "two", so our client gets the new item.
-    assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
+    block_on(queue.put(b"three")).unwrap();
     let three = waiting.finish();
     assert_eq!(item_text(&three), "three");
     // Curator moves a failed item to the end of the queue, and then takes it again.
@@ -150,8 +150,8 @@ fn our_client_and_curator_respect_each_others_claims() {
     assert_eq!(consumer.request("queue next /queue"), "two");
     consumer.request("queue done /queue");
 
-    assert_eq!(block_on(three.ack()).unwrap(), Settled::Done);
-    assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
+    block_on(three.ack()).unwrap();
+    block_on(one.ack()).unwrap();
     // Wait until Curator has deleted its finished item too.
     while !block_on(queue.is_empty()).unwrap() {}
 }
@@ -163,11 +163,11 @@ fn curator_takes_returned_items_when_the_queue_changes() {
     let consumer = context.curator();
     let queue = curator_work_queue(&client);
     // `put_all` stores both parts in one node, so one claim covers both.
-    assert_eq!(block_on(queue.put_all(&[b"one", b"two"])).unwrap(), Put::Done);
+    block_on(queue.put_all(&[b"one", b"two"])).unwrap();
     let both = block_on(queue.take()).unwrap();
     assert_eq!(both.item().parts(), ["one", "two"]);
     consumer.request("queue consume /queue /claims");
-    assert_eq!(block_on(queue.put(b"three")).unwrap(), Put::Done);
+    block_on(queue.put(b"three")).unwrap();
     assert_eq!(consumer.request("queue next /queue"), "three", "Curator should skip the claimed node");
 
     // `nack` deletes only the claim. Curator notices that when `done` removes "three" from the
@@ -188,7 +188,7 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_claimed() {
     curator.request("id open /queue /claims");
     // The last two arguments are the item's data and its id.
     curator.request("id put /queue one first/id");
-    assert_eq!(block_on(queue.put("second/id", b"two")).unwrap(), Put::Done);
+    block_on(queue.put("second/id", b"two")).unwrap();
     curator.request("id put /queue three third");
     assert_eq!(block_on(queue.remove("third")).unwrap(), 1);
 
@@ -200,7 +200,7 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_claimed() {
     // The answer is the number of removed items.
     assert_eq!(curator.request("id remove /queue first_id"), "0", "Curator should not remove a claimed item");
     assert_eq!(curator.request("id remove /queue second_id"), "1");
-    assert_eq!(block_on(one.ack()).unwrap(), Settled::Done);
+    block_on(one.ack()).unwrap();
     assert!(block_on(queue.is_empty()).unwrap());
 }
 
@@ -212,7 +212,7 @@ fn our_client_and_curator_share_priorities_and_claims() {
     let queue = WorkQueue::new(&client, "/queue").unwrap().layout(WorkLayout::CuratorPriority);
     let queue = queue.claims_below("/claims").unwrap();
     producer.request("priority open /queue /claims");
-    assert_eq!(block_on(queue.put_with_priority(5, b"later")).unwrap(), Put::Done);
+    block_on(queue.put_with_priority(5, b"later")).unwrap();
     producer.request("priority put /queue urgent -1");
 
     let urgent = block_on(queue.take()).unwrap();

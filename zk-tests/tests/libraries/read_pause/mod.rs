@@ -15,7 +15,7 @@ use std::{
 use futures_util::FutureExt;
 use zk_blocking::Wait;
 use zk_proto::{
-    client::Error,
+    client::ErrorKind,
     code::OpCode,
     session::{End, Sent},
 };
@@ -31,7 +31,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// So long that no heartbeat can make up for a lost wake-up within [`LIMIT`].
 const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
 
-const ENDED: Error = Error::Ended { end: End::Closed, sent: Sent::Perhaps };
+const ENDED: ErrorKind = ErrorKind::Ended { end: End::Closed, sent: Sent::Perhaps };
 
 #[track_caller]
 fn wait_until(mut condition: impl FnMut() -> bool) {
@@ -100,7 +100,7 @@ fn a_close_by_the_server_is_noticed_after_its_last_reply(adapter: Adapter) {
     drop(pause);
 
     assert_eq!(pipeline.next_read().unwrap(), "last");
-    assert_eq!(pipeline.last_write.wait_timeout(LIMIT).unwrap(), Err(Error::Lost));
+    assert_eq!(pipeline.last_write.wait_timeout(LIMIT), Err(ErrorKind::Lost.into()));
 }
 
 fn a_reset_loses_no_reply_that_has_arrived(adapter: Adapter) {
@@ -114,8 +114,8 @@ fn a_reset_loses_no_reply_that_has_arrived(adapter: Adapter) {
         drop(pause);
 
         let read = pipeline.reads.pop_front().unwrap();
-        assert_eq!(read.wait_timeout(LIMIT).unwrap().unwrap().0, "last");
-        assert_eq!(pipeline.last_write.wait_timeout(LIMIT).unwrap(), Err(Error::Lost));
+        assert_eq!(read.wait_timeout(LIMIT).unwrap().0, "last");
+        assert_eq!(pipeline.last_write.wait_timeout(LIMIT), Err(ErrorKind::Lost.into()));
     }
 }
 
@@ -140,7 +140,7 @@ fn writes_continue_after_the_socket_was_full(adapter: Adapter) {
     pipeline.finish_reads();
     for write in writes {
         pipeline.peer.answer(OpCode::SetData, b"");
-        write.wait_timeout(LIMIT).unwrap().unwrap();
+        write.wait_timeout(LIMIT).unwrap();
     }
 }
 
@@ -169,7 +169,7 @@ fn exchange_large_reply(adapter: Adapter, options: Options) {
     pipeline.finish_reads();
     pipeline.peer.receive(OpCode::SetData, 1);
     pipeline.peer.answer(OpCode::SetData, b"");
-    write.wait_timeout(LIMIT).unwrap().unwrap();
+    write.wait_timeout(LIMIT).unwrap();
 }
 
 fn close_waits_for_the_replies_and_its_confirmation(adapter: Adapter) {
@@ -193,7 +193,8 @@ fn only_reads_without_a_reply_time_out(adapter: Adapter) {
         let mut pipeline = Pipeline::new(adapter, Options { timeout, ..Options::default() });
         match pipeline.hold_in_pause() {
             Ok(pause) if (&mut pipeline.reads[0]).now_or_never().is_none() => break (pipeline, pause),
-            Ok(_) | Err(Error::TimedOut { .. }) => timeout *= 2,
+            Ok(_) => timeout *= 2,
+            Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => timeout *= 2,
             Err(error) => panic!("{error}"),
         }
     };
@@ -203,7 +204,7 @@ fn only_reads_without_a_reply_time_out(adapter: Adapter) {
     drop(pause);
 
     assert_eq!(pipeline.next_read().unwrap(), "in time");
-    pipeline.assert_remaining_reads_fail(&Error::TimedOut { sent: Sent::Perhaps });
+    pipeline.assert_remaining_reads_fail(&ErrorKind::TimedOut { sent: Sent::Perhaps });
 }
 
 fn the_end_of_the_driver_fails_the_reads_and_closes_the_socket(adapter: Adapter) {

@@ -17,7 +17,7 @@ use tokio::runtime::{self, Runtime};
 use zk_blocking::Wait;
 use zk_proto::{
     Limits,
-    client::{Builder, Client, Error, ResponseFuture},
+    client::{Builder, Client, Error, ErrorKind, ResponseFuture},
     code::OpCode,
     record::Stat,
     tls::Tls,
@@ -105,7 +105,7 @@ impl Pipeline {
         };
         let mut peer = Peer::accept(&listener, server_tls);
         let socket = peer.client_socket();
-        client.connected().wait_timeout(LIMIT).unwrap().unwrap();
+        client.connected().wait_timeout(LIMIT).unwrap();
         assert!(socket.is_input_polled());
         let reads = (0..READS).map(|_| client.get_data("/a").timeout(options.timeout).send()).collect();
         // A read can time out before it is sent, so the write marks the end of the requests.
@@ -154,7 +154,7 @@ impl Pipeline {
     /// Waits for the result of the oldest read.
     pub(super) fn next_read(&mut self) -> Result<Bytes, Error> {
         let read = self.reads.pop_front().unwrap();
-        read.wait_timeout(LIMIT).expect("the read hangs").map(|(data, _)| data)
+        read.wait_or_none(LIMIT).expect("the read hangs").map(|(data, _)| data)
     }
 
     /// Answers the remaining reads and `last_write`, and checks that each read gets its own reply.
@@ -165,10 +165,10 @@ impl Pipeline {
         self.peer.answer(OpCode::SetData, b"");
     }
 
-    pub(super) fn assert_remaining_reads_fail(&mut self, expected: &Error) {
+    pub(super) fn assert_remaining_reads_fail(&mut self, expected: &ErrorKind) {
         assert!(!self.reads.is_empty());
         while !self.reads.is_empty() {
-            assert_eq!(&self.next_read().unwrap_err(), expected);
+            assert_eq!(self.next_read().unwrap_err().kind(), expected);
         }
     }
 }

@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     guard.run(async { println!("writing the report") }).await?;
     guard.release().await?;
 
-    client.close().await;
+    client.close().await?;
     Ok(())
 }
 
@@ -38,8 +38,7 @@ fn main() -> Result<(), Error> {
         let client = zk_async_std::connect(&crate::readmes::server()).await?;
         let (path, _) = client.create("/job-", b"x").ephemeral().sequential().await?;
         println!("{path}");
-        client.close().await;
-        Ok(())
+        client.close().await
     })
 }
 
@@ -54,12 +53,11 @@ fn main() -> Result<(), Error> {
     let client = zk_blocking::connect(&crate::readmes::server())?;
 
     let (path, _) = client.create("/job-", b"build it").ephemeral().sequential().wait()?;
-    let (data, stat, mut watcher) = client.get_data(&path).watch().wait()?;
+    let (data, stat, watcher) = client.get_data(&path).watch().wait()?;
     client.set_data(&path, b"done").version(stat.version).wait()?;
     println!("{data:?} was replaced: {:?}", watcher.changed().wait()?);
 
-    client.close().wait();
-    Ok(())
+    client.close().wait()
 }
 
 #[test]
@@ -77,8 +75,10 @@ pub async fn append(client: &Client, path: &str, line: &str) -> Result<Stat, Err
         let (old, stat) = client.get_data(path).await?;
         let new = [&old[..], line.as_bytes(), b"\n"].concat();
         match client.set_data(path, &new).version(stat.version).await {
-            Err(Error::Server(ErrorCode::BadVersion)) => client.sleep(Duration::from_millis(10)).await?,
-            outcome => return outcome,
+            Err(error) if error.code() == Some(ErrorCode::BadVersion) => {
+                client.sleep(Duration::from_millis(10)).await?;
+            }
+            result => return result,
         }
     }
 }
@@ -129,7 +129,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     guard.run(async { println!("writing the report") }).await?;
     guard.release().await?;
 
-    client.close().await;
+    client.close().await?;
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::{process::Command, time::Duration};
 
 use zk_blocking::{
     Client, Wait,
-    recipes::{Barrier, NodeCache, Outcome, SharedMap, Utf8, delete_recursive},
+    recipes::{Barrier, NodeCache, SharedMap, Utf8, delete_recursive},
 };
 use zk_testing::ensemble::{Builder, Ensemble};
 
@@ -88,7 +88,7 @@ fn calls_that_promise_completed_writes_see_them_where_a_plain_sync_does_not() {
     assert_eq!(cache.caught_up().wait().unwrap().data().unwrap(), "new");
 
     create_unseen("/closed");
-    assert!(Barrier::new(client, "/closed").unwrap().wait().wait_timeout(LAG * 2).is_err());
+    assert!(Barrier::new(client, "/closed").unwrap().wait().wait_or_none(LAG * 2).is_none());
 
     create_unseen("/removed");
     assert_eq!(Barrier::new(client, "/removed").unwrap().remove().wait(), Ok(true));
@@ -99,5 +99,5 @@ fn calls_that_promise_completed_writes_see_them_where_a_plain_sync_does_not() {
     client.create("/map", b"").wait().unwrap();
     let map = SharedMap::new(client, "/map", Utf8).unwrap();
     create_unseen("/map/key");
-    assert!(matches!(map.remove("key").wait(), Ok(Outcome::Applied(_))));
+    assert_eq!(map.remove("key").wait(), Ok(true));
 }

@@ -31,7 +31,7 @@ pub(super) trait EventLoop<P: Program> {
     /// burst of events takes three passes, and several of those can queue up.
     const MAX_DELAY_PASSES: usize = 20;
 
-    fn new(machine: P::Machine, network: &Network) -> Self;
+    fn new(machine: P::Unclocked, network: &Network) -> Self;
     /// Runs the program once, and drives the machine once.
     fn run_once(&mut self, program: &mut P) -> NextStep;
 }
@@ -58,7 +58,8 @@ impl<M> PumpLoop<M> {
 }
 
 impl<P: Program> EventLoop<P> for PumpLoop<P::Machine> {
-    fn new(machine: P::Machine, network: &Network) -> Self {
+    fn new(machine: P::Unclocked, network: &Network) -> Self {
+        let machine = P::with_clock(machine, network);
         Self { machine, network: network.clone(), pump: Pump::new(network.waker()) }
     }
 
@@ -76,7 +77,7 @@ pub(super) struct DialerLoop<M> {
 }
 
 impl<P: Program> EventLoop<P> for DialerLoop<P::Machine> {
-    fn new(machine: P::Machine, network: &Network) -> Self {
+    fn new(machine: P::Unclocked, network: &Network) -> Self {
         Self { inner: EventLoop::<P>::new(machine, network), dialer: Dialer::new() }
     }
 
@@ -131,7 +132,8 @@ impl<M: Machine> ManualLoop<M> {
 }
 
 impl<P: Program> EventLoop<P> for ManualLoop<P::Machine> {
-    fn new(machine: P::Machine, network: &Network) -> Self {
+    fn new(machine: P::Unclocked, network: &Network) -> Self {
+        let machine = P::with_clock(machine, network);
         Self { machine, network: network.clone(), link: None, input: BytesMut::new(), output: None }
     }
 
@@ -167,7 +169,7 @@ pub(super) struct ActionLoop<M> {
 }
 
 impl<P: Program> EventLoop<P> for ActionLoop<P::Machine> {
-    fn new(machine: P::Machine, network: &Network) -> Self {
+    fn new(machine: P::Unclocked, network: &Network) -> Self {
         Self { inner: EventLoop::<P>::new(machine, network), links: Links::new(network.waker()) }
     }
 

@@ -11,7 +11,7 @@ use std::{
 
 use zk_proto::{
     Config, ConnectString, Machine, Session,
-    client::{Builder, Client, Driver},
+    client::{Builder, Client, ClockedDriver, Driver},
     code::AddWatchMode,
     recipes::{Lock, LockGuard, LockStatus},
     request::{AddWatch, SetData, Version},
@@ -44,8 +44,11 @@ pub(super) trait Program: Sized {
     /// The sans-IO state machine that the loop drives: a session with optional TLS, or a client's
     /// driver.
     type Machine: Machine;
+    /// The machine before its loop has given it a clock.
+    type Unclocked;
 
-    fn new(network: &Network, conditions: Conditions, tls: Option<Tls>) -> (Self, Self::Machine);
+    fn new(network: &Network, conditions: Conditions, tls: Option<Tls>) -> (Self, Self::Unclocked);
+    fn with_clock(machine: Self::Unclocked, network: &Network) -> Self::Machine;
     /// Starts a write of this size.
     fn write(&mut self, bytes: usize);
     fn close(&mut self);
@@ -72,6 +75,11 @@ pub(super) enum Tag {
 
 impl Program for SessionProgram {
     type Machine = Secured<Session<Tag, ()>>;
+    type Unclocked = Self::Machine;
+
+    fn with_clock(session: Self::Machine, _: &Network) -> Self::Machine {
+        session
+    }
 
     fn new(network: &Network, conditions: Conditions, tls: Option<Tls>) -> (Self, Self::Machine) {
         let mut config = Config::from(network.connect_string().parse::<ConnectString>().unwrap());
@@ -173,7 +181,12 @@ impl ClientProgram {
 }
 
 impl Program for ClientProgram {
-    type Machine = Driver;
+    type Machine = ClockedDriver;
+    type Unclocked = Driver;
+
+    fn with_clock(driver: Driver, network: &Network) -> ClockedDriver {
+        driver.with_clock(network.clock())
+    }
 
     fn new(network: &Network, conditions: Conditions, tls: Option<Tls>) -> (Self, Driver) {
         let mut builder = Builder::new(&network.connect_string()).unwrap();
@@ -183,8 +196,7 @@ impl Program for ClientProgram {
         if let Some(tls) = tls {
             builder = builder.tls(tls);
         }
-        let (client, mut driver) = builder.build(SEED);
-        driver.set_clock(network.clock());
+        let (client, driver) = builder.build(SEED);
         let (write_sender, sent_writes) = mpsc::channel();
         let mut program = Self {
             client: client.clone(),
@@ -219,12 +231,12 @@ impl Program for ClientProgram {
         let closed = self.client.close();
         let progress = self.progress.clone();
         self.tasks.push(Box::pin(async move {
-            closed.await;
+            closed.await.unwrap();
             progress.borrow_mut().has_closed = true;
         }));
     }
 
-    fn work(&mut self, _: &mut Driver) {
+    fn work(&mut self, _: &mut ClockedDriver) {
         self.poll_tasks();
     }
 

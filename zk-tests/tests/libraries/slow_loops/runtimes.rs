@@ -33,7 +33,7 @@ pub(super) struct IoLoop {
 impl EventLoop<ClientProgram> for IoLoop {
     fn new(driver: Driver, network: &Network) -> Self {
         let io = VirtualIo { network: network.clone(), deadline: Rc::default() };
-        Self { driving: Box::pin(drive(driver, io.clone())), io }
+        Self { driving: Box::pin(drive(driver.with_clock(network.clock()), io.clone())), io }
     }
 
     fn run_once(&mut self, program: &mut ClientProgram) -> NextStep {

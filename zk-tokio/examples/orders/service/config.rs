@@ -18,7 +18,7 @@ impl Config {
     }
 
     /// Returns the orders per second, from memory.
-    pub(super) fn rate(&self) -> usize {
-        self.0.current().value().map_or(10, |settings| settings.rate)
+    pub(super) fn rate(&self) -> Result<usize, Error> {
+        Ok(self.0.current()?.value().map_or(10, |settings| settings.rate))
     }
 }

@@ -17,7 +17,7 @@ pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> 
             ensure_path(client, "/orders/shipped", None).await?;
             loop {
                 let (orders, _) = client.get_children("/orders/new").await?;
-                for order in orders.iter().take(config.rate()) {
+                for order in orders.iter().take(config.rate()?) {
                     // The server refuses this if another candidate has taken over.
                     candidate
                         .transaction(&term)

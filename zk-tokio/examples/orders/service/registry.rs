@@ -8,7 +8,6 @@ pub(super) async fn register(client: &Client, port: u16) -> Result<ServiceRegist
     // No two running instances may have the same id, on any host.
     let id = format!("{host}:{port}");
     let instance = ServiceInstance::new("orders", &id).address(&host).port(port);
-    let registration = Discovery::new(client, "/services")?.register(&instance)?;
-    registration.registered().await?;
-    Ok(registration)
+    // Awaiting the registration waits until its node exists.
+    Discovery::new(client, "/services")?.register(&instance)?.await
 }

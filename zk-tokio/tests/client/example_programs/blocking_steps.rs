@@ -58,7 +58,7 @@ impl Host {
                 once_per_period::run(&client, once_per_period::stop_on(signal), period, job).await
             }
         };
-        client.close().await;
+        client.close().await.unwrap();
         result.unwrap();
         self.has_stopped.set(true);
     }

@@ -81,7 +81,8 @@ async fn replica(cluster: Cluster, form: Form, failures: usize, history: Arc<His
     if cluster.get(MARKER).is_none() || history.completed.load(SeqCst) == 0 {
         history.violations.lock().unwrap().push("returned before the work was done");
     }
-    client.close().await;
+    // A fault can keep the server from confirming this.
+    _ = client.close().await;
 }
 
 /// Runs three replicas, and returns how often the work has begun.

@@ -53,7 +53,10 @@ use zk_testing::{
     server::Version,
     tokio::{Cluster, explore},
 };
-use zk_tokio::recipes::{AtomicNumber, ChildrenCache, FencingToken, Group, Lock, Put, WorkQueue};
+use zk_tokio::{
+    ErrorKind,
+    recipes::{AtomicNumber, ChildrenCache, FencingToken, Group, Lock, WorkQueue},
+};
 
 use crate::support::{
     cluster::{
@@ -214,6 +217,7 @@ fn a_run_of_the_counter_counts_once() {
         let total = AtomicNumber::new(&cluster.reliable().connect().await?, "/search/runs")?.get().await?;
         match counted {
             Ok(number) => assert_eq!((number, total), (1, 1)),
+            Err(error) if error.is_certainly_not_applied() => assert_eq!(total, 0, "{error}"),
             Err(error) => assert!(total <= 1, "{error}"),
         }
         Ok(())
@@ -271,8 +275,12 @@ fn the_quickstart_either_cleans_up_or_fails_because_of_the_fault() {
 
         match quickstart::visit(&client).await {
             Ok(()) => assert_eq!(cluster.children("/"), Some(vec!["zookeeper".to_owned()])),
-            // The program also waits for watch events, and a fault can end a watch.
-            Err(error) => assert!(is_caused_by_fault(&error) || matches!(error, zk_tokio::Error::Watch(_)), "{error}"),
+            // A fault can also interrupt or end a watch, or leave `close` unconfirmed.
+            Err(error) => {
+                let is_expected =
+                    matches!(error.kind(), ErrorKind::Resync | ErrorKind::Watch(_) | ErrorKind::CloseIncomplete { .. });
+                assert!(is_expected || is_caused_by_fault(&error), "{error}");
+            }
         }
         Ok(())
     });
@@ -352,15 +360,15 @@ fn a_registry_lists_the_instances_that_are_registered() {
         };
 
         sleep_secs(RECOVERY_SECS).await;
-        assert_eq!(Vec::from_iter(picked(&provider)), ["north", "south"]);
+        assert_eq!(Vec::from_iter(picked(&provider)?), ["north", "south"]);
         // The call times out only once the session is presumed lost. The client finishes it later.
         let start = Instant::now();
         if let Err(error) = registration.unregister().await {
-            assert!(matches!(error, zk_tokio::Error::TimedOut { .. }), "{error}");
+            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
             assert!(start.elapsed() >= Duration::from_secs(5));
         }
         sleep_secs(RECOVERY_SECS).await;
-        assert_eq!(Vec::from_iter(picked(&provider)), ["south"]);
+        assert_eq!(Vec::from_iter(picked(&provider)?), ["south"]);
         Ok(())
     });
 }
@@ -398,7 +406,10 @@ fn a_graceful_shutdown_answers_every_request() {
         }
 
         let stop_signal = sleep_secs(1);
-        graceful_shutdown::serve(cluster.connect().await?, requests, stop_signal).await?;
+        // A fault can keep the server from confirming `close`.
+        if let Err(error) = graceful_shutdown::serve(cluster.connect().await?, requests, stop_signal).await {
+            assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { .. }), "{error}");
+        }
 
         // `serve` registers below `/services/orders`, and unregisters when it stops. If a fault
         // makes that time out, the server deletes the registration when the session expires.
@@ -416,7 +427,7 @@ fn workers_empty_a_work_queue() {
     explore_with_budget(100, async |cluster: Cluster| -> TestResult {
         let queue = WorkQueue::new(&cluster.reliable().connect().await?, "/queues/orders")?;
         for number in 0..work_queue::ITEMS {
-            assert_eq!(queue.put(format!("order {number}").as_bytes()).await?, Put::Done);
+            queue.put(format!("order {number}").as_bytes()).await?;
         }
         let done = work_queue::Done::default();
         let bert = cluster.connect().await?;

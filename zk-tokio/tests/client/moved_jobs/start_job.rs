@@ -16,5 +16,5 @@ async fn start_job(client: &Client) -> Result<bool, Error> {
         nodes.write("/jobs", parent)?;
         Ok(true)
     };
-    Ok(transact(client, RetryPolicy::default(), move_job).await?.into_result()?)
+    transact(client, RetryPolicy::default(), move_job).await
 }

@@ -99,8 +99,8 @@ async fn another_executor_inside_a_task_gets_every_result() {
     let mut events = cache.events();
 
     for _ in 0..BACKLOG {
-        events.next().wait_timeout(TIMEOUT).unwrap().unwrap();
-        client.get_data("invalid").wait_timeout(TIMEOUT).unwrap().unwrap_err();
+        events.next().wait_or_none(TIMEOUT).unwrap().unwrap();
+        client.get_data("invalid").wait_or_none(TIMEOUT).unwrap().unwrap_err();
     }
 }
 
@@ -113,7 +113,7 @@ async fn block_in_place_lets_another_executor_use_tokios_locks_after_a_backlog()
         *tokio::sync::Mutex::new(count).lock().await
     };
 
-    let task = tokio::spawn(async move { block_in_place(|| count_and_lock.wait_timeout(TIMEOUT)) });
+    let task = tokio::spawn(async move { block_in_place(|| count_and_lock.wait_or_none(TIMEOUT)) });
 
     assert_eq!(task.await.unwrap().unwrap(), BACKLOG);
 }
@@ -138,16 +138,16 @@ async fn calls_walks_and_bulk_writes_spend_no_budget() {
 #[tokio::test]
 async fn the_first_event_and_every_loss_are_ready_without_budget() {
     let (_server, client) = server_and_client().await;
-    let (_, mut watcher) = client.exists("/a").watch().await.unwrap();
+    let (_, watcher) = client.exists("/a").watch().await.unwrap();
     client.create("/a", b"").await.unwrap();
     let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
     let term = candidate.gained().await.unwrap();
-    client.close().await;
+    client.close().await.unwrap();
 
     use_up_budget().await;
 
-    assert!(is_ready(watcher.next()).await);
+    assert!(is_ready(watcher.changed()).await);
     assert!(is_ready(candidate.lost(&term)).await);
     assert!(is_ready(guard.lost()).await);
     assert!(is_ready(guard.run(async { panic!("the work runs after the loss") })).await);

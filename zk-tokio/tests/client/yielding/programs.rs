@@ -22,7 +22,7 @@ async fn close_completes_beside_a_worker_that_retries_without_a_pause() {
         }
     });
 
-    client.close().await;
+    client.close().await.unwrap();
 
     worker.abort();
     assert!(worker.await.unwrap_err().is_cancelled());

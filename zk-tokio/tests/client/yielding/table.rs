@@ -9,10 +9,10 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt, future::LocalBoxFuture};
 use tokio::{task::yield_now, time::timeout};
 use zk_tokio::{
-    AddWatchMode,
+    AddWatchMode, Error,
     recipes::{
         discovery::{Discovery, ServiceInstance},
         *,
@@ -72,7 +72,10 @@ macro_rules! assert_each_yields {
 #[tokio::test]
 async fn every_stream_with_a_backlog_yields() {
     let (_server, client) = server_and_client().await;
-    let mut watcher = client.add_watch("/tree", AddWatchMode::PersistentRecursive).await.unwrap();
+    let watch = async || client.add_watch("/tree", AddWatchMode::PersistentRecursive).await.unwrap();
+    let mut for_changed = watch().await;
+    let mut for_recv = watch().await;
+    let mut watch_events = watch().await.into_stream();
     let tree = cache_with_backlog(&client).await;
     ensure_path(&client, "/services/a", None).await.unwrap();
     create_children(&client, "/services/a", |id| serde_json::to_vec(&ServiceInstance::new("a", id)).unwrap()).await;
@@ -88,7 +91,9 @@ async fn every_stream_with_a_backlog_yields() {
     let mut service_events = directory.events();
 
     assert_each_yields!(
-        watcher.next(),
+        for_changed.changed(),
+        for_recv.recv(),
+        watch_events.next(),
         tree_events.next(),
         children_events.next(),
         group_events.next(),
@@ -99,15 +104,11 @@ async fn every_stream_with_a_backlog_yields() {
 #[tokio::test]
 async fn immediate_results_of_an_open_client_yield() {
     let (_server, client) = server_and_client().await;
-    let (_, mut fired) = client.exists("/node").watch().await.unwrap();
-    client.create("/node", b"").await.unwrap();
     let withdrawn = LeaderLatch::new(&client, "/election").unwrap().campaign();
     withdrawn.withdraw();
     let batcher = WriteBatcher::new(&client);
 
     assert_each_yields!(
-        fired.changed(),
-        fired.next(),
         withdrawn.gained(),
         withdrawn.lead(async |_| ()),
         client.sleep(Duration::ZERO),
@@ -126,24 +127,23 @@ async fn every_call_of_an_ended_client_yields() {
     let mut states = client.states();
     let batcher = WriteBatcher::new(&client);
 
-    client.close().await;
+    client.close().await.unwrap();
 
     assert_each_yields!(
         client.get_data("/a"),
         client.get_data("/a").send(),
         client.get_data("/a").in_session(session),
-        client.get_data("/a").detailed(),
         client.multi().check("/a", None),
         client.set_data("/a", b"").idempotent(),
         client.create("/a", b"").parents(),
         client.create("/a", b"").ephemeral().protected(),
         client.connected(),
         client.sleep(SECOND),
-        client.timeout(SECOND, pending::<()>()),
+        client.timeout(SECOND, pending::<Result<(), Error>>()),
         client.follow_ensemble(),
         states.next(),
         watcher.changed(),
-        watcher.next(),
+        watcher.recv(),
         TreeWalk::new(&client, "/a").unwrap().next(),
         batcher.write(Op::delete("/a", None)),
         delete_recursive(&client, "/a"),
@@ -171,7 +171,7 @@ async fn every_view_of_an_ended_client_yields() {
     let mut service_events = directory.events();
     let text = String::from("text");
 
-    client.close().await;
+    client.close().await.unwrap();
 
     assert_each_yields!(
         tree_events.next(),
@@ -187,26 +187,46 @@ async fn every_view_of_an_ended_client_yields() {
         value.caught_up(),
         map.caught_up(),
         followed.caught_up(),
-        tree.changed(&tree.snapshot()),
         children.synced(),
         children.settled(SECOND),
-        node.changed(&node.current()),
         node.when(|_| None::<()>),
         members.synced(),
-        members.changed(&members.snapshot()),
         directory.synced(),
-        directory.changed(&directory.snapshot()),
         discovery.services(),
-        value.changed(&value.current()),
         value.set(&text),
-        map.changed(&map.current()),
         map.set("key", &text),
         map.remove("key"),
-        followed.changed(&followed.current()),
         releases.list(),
         releases.prune(),
         releases.publish(&Settings::new()),
     );
+}
+
+#[tokio::test]
+async fn every_loaded_view_of_an_ended_client_yields() -> Result<(), Error> {
+    let (_server, client) = server_and_client().await;
+    let tree = TreeCache::new(&client, "/a")?;
+    let node = NodeCache::new(&client, "/a")?;
+    let members = Group::new(&client, "/group")?.members()?;
+    let directory = Discovery::new(&client, "/services")?.directory("a")?;
+    let value = SharedValue::new(&client, "/value", Utf8)?;
+    let map = SharedMap::new(&client, "/map", Utf8)?;
+    let followed = ConfigReleases::new(&client, "/releases", RawSettings)?.follow()?;
+    tokio::try_join!(tree.synced(), node.synced(), members.synced(), directory.synced())?;
+    tokio::try_join!(value.ready(), map.ready(), followed.ready())?;
+
+    client.close().await?;
+
+    assert_each_yields!(
+        tree.changed(&tree.snapshot().unwrap()),
+        node.changed(&node.snapshot().unwrap()),
+        members.changed(&members.snapshot().unwrap()),
+        directory.changed(&directory.snapshot().unwrap()),
+        value.changed(&value.current().unwrap()),
+        map.changed(&map.current().unwrap()),
+        followed.changed(&followed.current().unwrap()),
+    );
+    Ok(())
 }
 
 #[tokio::test]
@@ -226,7 +246,7 @@ async fn every_lock_and_registration_of_an_ended_client_yields() {
     let registration = Discovery::new(&client, "/services").unwrap().register(&ServiceInstance::new("a", "1")).unwrap();
     let share = Partitioner::new(&client, "/partitions", ["0"]).unwrap().join("me").unwrap();
 
-    client.close().await;
+    client.close().await.unwrap();
 
     assert_each_yields!(
         lock.acquire(),
@@ -238,7 +258,7 @@ async fn every_lock_and_registration_of_an_ended_client_yields() {
         multi_lock.acquire(),
         semaphore.acquire(),
         semaphore.acquire_now(),
-        lease.try_obtain(SECOND),
+        lease.obtain_now(SECOND),
         barrier.wait(),
         barrier.set(),
         barrier.remove(),
@@ -262,7 +282,7 @@ async fn every_queue_and_number_of_an_ended_client_yields() {
     let work = WorkQueue::new(&client, "/work").unwrap();
     let number = AtomicNumber::new(&client, "/number").unwrap();
 
-    client.close().await;
+    client.close().await.unwrap();
 
     assert_each_yields!(
         queue.put(b""),

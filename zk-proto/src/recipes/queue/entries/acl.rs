@@ -20,7 +20,7 @@ use crate::{
 /// When the session has ended, and [`NoAuth`](ErrorCode::NoAuth) when the server hides the ACL.
 async fn read_entry_acl(client: &Client, session: SessionId, path: &str) -> Result<Option<Vec<Acl>>, Error> {
     let mut acl = match retry_in_session(client, || client.get_acl(path).in_session(session).expect_acl_error()).await {
-        Err(Error::Server(ErrorCode::NoNode)) => return Ok(None),
+        Err(error) if error.is_server_code(ErrorCode::NoNode) => return Ok(None),
         read => read?.0,
     };
     // Keeper lists no entry for an open node.
@@ -114,7 +114,7 @@ async fn world_perms(client: &Client, path: &str) -> Option<Perms> {
     match client.get_acl(path).await {
         Ok((acl, _)) => Some(perms_of_all(&acl)),
         // The node is private even to this client.
-        Err(Error::Server(ErrorCode::NoAuth)) => Some(Perms::NONE),
+        Err(error) if error.is_server_code(ErrorCode::NoAuth) => Some(Perms::NONE),
         Err(_) => None,
     }
 }

@@ -41,12 +41,12 @@ impl Store {
         }
         // This explains the error of a consumer that lacks the permission for the fence.
         warn_of_high_number(&self.client, &self.child_path(name));
-        let read = || self.client.get_data(&self.path).in_session(session).resend();
+        let read = || self.client.get_data(&self.path).in_session(session);
         // Boxed, because this is rare and would enlarge the future of every take.
         match Box::pin(retry_in_session(&self.client, read)).await {
             // The counter of an old server wraps around instead, so its names do not repeat.
             Ok((data, stat)) => Ok(is_counter_exhausted(&stat, 0).then_some(Fence { data, version: stat.version })),
-            Err(Error::Server(ErrorCode::NoNode)) => Ok(None),
+            Err(error) if error.is_server_code(ErrorCode::NoNode) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -1,11 +1,9 @@
 //! The items of queues, the results of puts and takes, and Curator's format for item data.
 
-use core::fmt;
-
 use bytes::{Buf, Bytes};
 
 use super::name_format::{Label, NameFormat};
-use crate::{Zxid, path, recipes::OutcomeError, record::Stat, request::Version};
+use crate::{Zxid, path, record::Stat, request::Version};
 
 /// An item that was read from a queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -106,58 +104,12 @@ impl Item {
     }
 }
 
-/// The result of putting an item into a queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[must_use = "it may not be in the queue"]
-#[non_exhaustive]
-pub enum Put {
-    /// The item was put.
-    Done,
-    /// The item may or may not have been put. The connection was lost or the call timed out before
-    /// the reply, and the client could not find out the result. See
-    /// [`exact`](crate::recipes::Queue::exact) and [`put_again`](crate::recipes::Queue::put_again).
-    Unknown,
-    /// The item was not put, because the queue is at its limit and has [`WhenFull::Refuse`].
-    Full,
-}
-
-impl Put {
-    /// Returns `Ok` if the item was certainly put, and otherwise an error.
-    ///
-    /// # Errors
-    ///
-    /// [`OutcomeError::Full`] or [`OutcomeError::Unknown`].
-    pub fn into_result(self) -> Result<(), OutcomeError> {
-        match self {
-            Self::Done => Ok(()),
-            Self::Unknown => Err(OutcomeError::Unknown),
-            Self::Full => Err(OutcomeError::Full),
-        }
-    }
-
-    // Without this method, `Display` would make the `.fmt(f)` of released programs ambiguous.
-    #[doc(hidden)]
-    #[deprecated(note = "this is `Debug::fmt`; name that trait, or `Display`")]
-    pub fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(self, f)
-    }
-}
-
-impl fmt::Display for Put {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.into_result() {
-            Ok(()) => f.write_str("done"),
-            Err(error) => error.fmt(f),
-        }
-    }
-}
-
 /// What a put does when the queue is at its [limit](crate::recipes::Queue::limit).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum WhenFull {
     /// Waits until there is room.
     Wait,
-    /// Returns [`Put::Full`].
+    /// Fails with [`QueueFull`](crate::ErrorKind::QueueFull).
     Refuse,
 }
 

@@ -23,11 +23,11 @@ fn caches_and_shared_values_print_their_path_and_status() {
         env.wait_for_retries().await;
         let handles: &[&dyn Debug] = &[&node, &children, &tree, &value, &map, &events];
 
-        assert_prints_contents(node.current());
-        assert_prints_contents(children.snapshot());
-        assert_prints_contents(tree.snapshot());
-        assert_prints_contents(value.current());
-        assert_prints_contents(map.current());
+        assert_prints_contents(node.snapshot().unwrap());
+        assert_prints_contents(children.snapshot().unwrap());
+        assert_prints_contents(tree.snapshot().unwrap());
+        assert_prints_contents(value.current().unwrap());
+        assert_prints_contents(map.current().unwrap());
         assert_prints_only_path("/db", handles);
         assert_eq!(format!("{tree:?}"), r#"TreeCache { path: "/db", is_stale: false, .. }"#);
 

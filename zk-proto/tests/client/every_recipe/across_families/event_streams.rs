@@ -10,7 +10,7 @@ fn assert_is_fused<S: FusedStream + Unpin>(subscribe: impl AsyncFnOnce(&Client) 
     run(async |env| {
         let mut stream = subscribe(&env.client).await;
         env.sleep_ms(100).await;
-        env.client.close().await;
+        env.client.close().await.unwrap();
 
         let mut events = 0;
         loop {
@@ -30,8 +30,7 @@ fn assert_is_fused<S: FusedStream + Unpin>(subscribe: impl AsyncFnOnce(&Client) 
 #[test]
 fn each_stream_keeps_returning_none_after_the_client_has_ended() {
     assert_is_fused(async |client| client.states());
-    assert_is_fused(async |client| client.add_watch("/a", AddWatchMode::Persistent).await.unwrap());
-    assert_is_fused(async |client| client.get_children("/").watch().await.unwrap().2);
+    assert_is_fused(async |client| client.add_watch("/a", AddWatchMode::Persistent).await.unwrap().into_stream());
     assert_is_fused(async |client| {
         let mut events = Group::new(client, "/a").unwrap().members().unwrap().events();
         assert_eq!(events.next().await, Some(GroupEvent::Synced));
@@ -42,10 +41,8 @@ fn each_stream_keeps_returning_none_after_the_client_has_ended() {
         assert_eq!(events.next().await, Some(ServiceEvent::Synced));
         events
     });
-    // Unlike the other streams, this one does not keep its recipe running.
-    let mut kept_cache = None;
     assert_is_fused(async |client| {
-        let mut events = kept_cache.insert(TreeCache::new(client, "/a").unwrap()).events();
+        let mut events = TreeCache::new(client, "/a").unwrap().events();
         assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
         events
     });

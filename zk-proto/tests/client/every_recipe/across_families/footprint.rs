@@ -63,7 +63,7 @@ async fn assert_waiters_are_small<F: Future>(env: &TestEnv, name: &str, call: im
     const WAITERS: i64 = 10;
     let mut waiters = Vec::from_iter((0..WAITERS).map(|_| Box::pin(call())));
     for waiter in &mut waiters {
-        assert!(env.client.timeout(SECOND, waiter).await.is_err(), "{name} does not wait");
+        assert!(env.timeout_ms(1_000, waiter).await.is_none(), "{name} does not wait");
     }
 
     let bytes_per_waiter = -allocation_counter::measure(|| drop(waiters)).bytes_current / WAITERS;
@@ -103,7 +103,7 @@ fn a_waiter_keeps_no_child_list() {
         let work = WorkQueue::new(client, "/work").unwrap();
         let mut deliveries = Vec::new();
         for _ in 0..SIBLINGS {
-            work.put(b"").await.unwrap().into_result().unwrap();
+            work.put(b"").await.unwrap();
             deliveries.push(work.take().await.unwrap());
         }
         assert_waiters_are_small(&env, "worker", || work.take()).await;

@@ -4,7 +4,7 @@ use std::{fmt::Debug, time::Duration};
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
-    client::{Builder, Client, Error},
+    client::{Builder, Client, Error, ErrorKind},
     recipes::*,
     session::{Sent, State},
 };
@@ -17,7 +17,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 struct Results {
     releases: [Result<(), Error>; 6],
     removals: [Result<(), Error>; 4],
-    settlements: [Result<Settled, Error>; 3],
+    settlements: [Result<(), Error>; 3],
 }
 
 async fn connect(cluster: &Cluster) -> Client {
@@ -37,7 +37,7 @@ async fn give_up_all(client: &Client, outage: impl Future<Output = ()>) -> Resul
     let queue = WorkQueue::new(client, "/queue").unwrap();
     let mut deliveries = Vec::new();
     for _ in 0..5 {
-        queue.put(b"item").await.unwrap().into_result().unwrap();
+        queue.put(b"item").await.unwrap();
         deliveries.push(queue.take().await.unwrap());
     }
     let [acked, requeued, diverted, nacked, delayed] = deliveries.try_into().unwrap();
@@ -75,8 +75,8 @@ async fn in_a_long_outage_each_call_returns_and_says_what_is_known() {
         let results = give_up_all(&client, async { stop(&cluster) }).await;
 
         assert_all(&results.releases, &Ok(()));
-        assert_all(&results.removals, &Err(Error::TimedOut { sent: Sent::Perhaps }));
-        assert_all(&results.settlements, &Ok(Settled::Unknown));
+        assert_all(&results.removals, &Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into()));
+        assert_all(&results.settlements, &Err(ErrorKind::Lost.into()));
     }
 }
 
@@ -94,7 +94,7 @@ async fn the_calls_wait_through_a_short_outage() {
 
     assert_all(&results.releases, &Ok(()));
     assert_all(&results.removals, &Ok(()));
-    assert_all(&results.settlements, &Ok(Settled::Done));
+    assert_all(&results.settlements, &Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -17,7 +17,7 @@ async fn every_guard_is_lost_as_soon_as_keeper_stops() {
     let writer = RwLock::new(&client, "/rw").unwrap().write().await.unwrap();
     let lease = Semaphore::new(&client, "/semaphore", 1).unwrap().acquire().await.unwrap();
     let queue = WorkQueue::new(&client, "/work").unwrap();
-    _ = queue.put(b"item").await.unwrap();
+    queue.put(b"item").await.unwrap();
     let delivery = queue.take().await.unwrap();
     let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
     let term = candidate.gained().await.unwrap();

@@ -1,10 +1,10 @@
 //! A connect string whose chroot does not exist, as after a typing mistake.
 
-use std::time::Duration;
+use std::{future::ready, time::Duration};
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
-    client::{Builder, Client, Error},
+    client::{Builder, Client, ErrorKind},
     recipes::*,
 };
 use zk_testing::tokio::Cluster;
@@ -106,7 +106,7 @@ async fn a_view_does_not_look_empty_and_a_barrier_not_open() {
 
     assert_all_name_the_chroot(read_missing_nodes(&client).await, "/${CHROOT}");
 
-    assert_eq!(observation.now(), Observed::Refused(Error::NoChroot(client.root().clone())));
+    assert_eq!(observation.now(), Observed::Refused(ErrorKind::NoChroot(client.root().clone()).into()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,17 +119,17 @@ async fn a_view_shows_its_node_as_soon_as_that_is_created_with_the_chroot() {
     let observation = LeaderObserver::new(&client, "/e").unwrap().observe();
     // The retries are far apart by then.
     sleep(600 * SECOND).await;
-    assert!(!node.snapshot().is_initialized() && !tree.snapshot().is_initialized());
+    assert_all_name_the_chroot(errors![ready(node.snapshot()), ready(tree.snapshot())], "/app");
 
     let operator = cluster.connect().await.unwrap();
     operator.create("/app/a/child", b"").parents().await.unwrap();
     let _leader = LeaderLatch::new(&operator, "/app/e").unwrap().campaign();
     sleep(SECOND / 20).await;
 
-    assert!(node.snapshot().data().is_some() && !node.snapshot().is_stale());
-    assert!(children.snapshot().get("child").is_some() && !children.snapshot().is_stale());
-    assert!(tree.snapshot().get("/a/child").is_some() && !tree.snapshot().is_stale());
-    assert!(observation.leader().is_some());
+    assert!(node.snapshot().unwrap().data().is_some() && !node.snapshot().unwrap().is_stale());
+    assert!(children.snapshot().unwrap().get("child").unwrap().is_some() && !children.snapshot().unwrap().is_stale());
+    assert!(tree.snapshot().unwrap().get("/a/child").unwrap().is_some() && !tree.snapshot().unwrap().is_stale());
+    assert!(observation.leader().unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -163,5 +163,5 @@ async fn a_loaded_view_becomes_empty_if_the_chroot_is_deleted() {
     delete_recursive(&operator, "/app").await.unwrap();
 
     assert_eq!(node.caught_up().await.unwrap().node, NodeState::Absent);
-    assert!(tree.caught_up().await.unwrap().get("/a").is_none());
+    assert!(tree.caught_up().await.unwrap().get("/a").unwrap().is_none());
 }

@@ -6,11 +6,13 @@ mod created_nodes;
 mod debug_output;
 mod event_streams;
 mod footprint;
+mod fresh_views;
 #[cfg(feature = "test-hooks")]
 mod giving_up;
 #[cfg(feature = "test-hooks")]
 mod keeper;
 mod late_writes;
+mod loading_views;
 #[cfg(feature = "test-hooks")]
 mod missing_chroot;
 mod outcomes;

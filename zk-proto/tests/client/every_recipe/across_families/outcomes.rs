@@ -1,20 +1,26 @@
-//! `is_transient` of the recipes' errors.
-
-use zk_proto::recipes::discovery::InstanceError;
+//! What the recipes' errors say about a retry.
 
 use crate::prelude::*;
 
 #[test]
-fn the_errors_of_recipes_are_transient_only_if_a_retry_can_help() {
-    for (error, expected) in [(Error::TimedOut { sent: Sent::No }, true), (Error::Server(ErrorCode::NoAuth), false)] {
-        assert_eq!(NumberError::Client(error.clone()).is_transient(), expected);
-        assert_eq!(SemaphoreError::Client(error.clone()).is_transient(), expected);
-        assert_eq!(EpochError::Client(error.clone()).is_transient(), expected);
-        assert_eq!(InstanceError::Refused(error).is_transient(), expected);
+fn each_error_of_a_recipe_says_whether_a_write_was_applied_and_whether_a_retry_can_help() {
+    let lasting = [
+        ErrorKind::Declined,
+        ErrorKind::NotHeld,
+        ErrorKind::Overflow,
+        ErrorKind::WentBack { expected: 2, found: 1 },
+        ErrorKind::TooManyLeases { wanted: 2, max: 1 },
+        ErrorKind::OtherMaximum { stored: 2, max: 1 },
+        ErrorKind::NotAValue("other data".into()),
+    ];
+    let transient = [ErrorKind::GaveUp, ErrorKind::QueueFull, ErrorKind::NotLoaded, ErrorKind::NoInstance];
+
+    for error in lasting.map(Error::from) {
+        assert!(error.is_certainly_not_applied() && !error.is_transient(), "{error}");
     }
-    assert!(NumberError::GaveUp.is_transient());
-    assert!(!NumberError::Overflow.is_transient());
-    assert!(!SemaphoreError::TooMany { wanted: 2, max: 1 }.is_transient());
-    assert!(!EpochError::Foreign { path: "/epoch".into() }.is_transient());
-    assert!(!InstanceError::Empty.is_transient());
+    for error in transient.map(Error::from) {
+        assert!(error.is_certainly_not_applied() && error.is_transient(), "{error}");
+    }
+    let lost = Error::from(ErrorKind::Lost);
+    assert!(!lost.is_certainly_not_applied() && lost.is_transient());
 }

@@ -8,7 +8,9 @@
 
 use crate::{prelude::*, support::hidden_nodes::run_on_3_8_and_3_9};
 
-const NO_AUTH: Result<(), Error> = Err(Error::Server(ErrorCode::NoAuth));
+fn no_auth() -> Result<(), Error> {
+    Err(ErrorKind::Server(ErrorCode::NoAuth).into())
+}
 
 /// Calls a method such as `synced`, on the same recipe each time.
 type Call = Box<dyn Fn() -> Pin<Box<dyn Future<Output = Result<(), Error>>>>>;
@@ -45,11 +47,11 @@ fn with_each_denied_recipe(script: impl AsyncFn(&TestEnv, &str, Call)) {
         run_on_3_8_and_3_9(async |env| {
             // Creates `/t`, `/t/current`, and a node for the setting `key`.
             let settings = Settings::from([("key".into(), Bytes::new())]);
-            _ = ConfigReleases::new(&env.other_client, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
+            ConfigReleases::new(&env.other_client, "/t", RawSettings).unwrap().publish(&settings).await.unwrap();
             let path = env.acls_by_path().into_keys().find(|path| path.ends_with(path_suffix)).unwrap();
             env.hide_by_acl(&path).await;
             let call = start(&env.client);
-            assert_eq!(call().await, NO_AUTH);
+            assert_eq!(call().await, no_auth());
             env.sleep_ms(120_000).await;
             script(env, &path, call).await;
         });
@@ -64,7 +66,7 @@ fn a_repeated_call_makes_a_new_attempt_twice_a_second() {
 
         // Two concurrent calls share one attempt, so ten rounds take 5 s.
         for _ in 0..10 {
-            assert_eq!(zip(call(), call()).await, (NO_AUTH, NO_AUTH));
+            assert_eq!(zip(call(), call()).await, (no_auth(), no_auth()));
         }
         let requests = env.requests().len() - requests_before;
         env.unhide(path).await;
@@ -86,8 +88,10 @@ fn adding_credentials_triggers_an_immediate_retry() {
         env.client.add_auth(AuthInfo::digest("new", "secret")).await.unwrap();
         env.sleep_ms(100).await;
 
-        // The call is ready at its first poll, so the task had succeeded before the call.
-        assert_eq!(poll_once(call()).await, Some(Ok(())), "{path}");
+        // The call needs no request, so the task had succeeded before the call.
+        let requests = env.requests().len();
+        assert_eq!(call().await, Ok(()), "{path}");
+        assert_eq!(env.requests().len(), requests, "{path}");
     });
 }
 
@@ -99,12 +103,12 @@ fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
         // disconnect, so its call would wait for the reconnect.
         let is_setting = path.ends_with("/key");
         if !is_setting {
-            assert_eq!(env.while_disconnected(call()).await, NO_AUTH);
+            assert_eq!(env.while_disconnected(call()).await, no_auth());
         }
 
         env.drop_driver();
 
-        assert!(matches!(call().await, Err(Error::Ended { .. })));
+        assert!(matches!(call().await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. })));
     });
 }
 
@@ -114,14 +118,18 @@ fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
 fn calling_in_a_loop_lets_a_refused_kept_node_or_candidate_retry() {
     let recipes: [fn(&Client) -> Call; 2] = [
         |client| bind(KeptNode::new(client, "/t/a").unwrap().keep(), Kept::established),
-        |client| bind(LeaderLatch::new(client, "/t").unwrap().campaign(), Candidate::gained),
+        |client| {
+            bind(LeaderLatch::new(client, "/t").unwrap().campaign(), async |candidate| {
+                candidate.gained().await.map(drop)
+            })
+        },
     ];
     for start in recipes {
         run_on_3_8_and_3_9(async |env| {
             env.other_client.create("/t", b"").await.unwrap();
             env.hide_by_acl("/t").await;
             let call = start(&env.client);
-            assert_eq!(call().await, NO_AUTH);
+            assert_eq!(call().await, no_auth());
             env.unhide("/t").await;
 
             let mut calls = 0;

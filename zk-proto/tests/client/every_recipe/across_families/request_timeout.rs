@@ -12,27 +12,28 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
         let held = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
         let updater = Update::new(client, "/a").unwrap();
         let calls = async {
-            // Recipes with a retry policy report the timeout as `GaveUp`, and the others as an
-            // error.
+            // Recipes with a retry policy report the timeout as `GaveUp`, and the others as
+            // `TimedOut`.
             let gave_up = assert_duration(&env, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
-            assert_eq!(gave_up, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert_eq!(gave_up, Err(ErrorKind::GaveUp.into()));
             let read = transact_owned(client, RetryPolicy::default(), async |mut nodes| nodes.read("/a").await);
-            assert_eq!(assert_duration(&env, LIMIT, read).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
+            assert_eq!(assert_duration(&env, LIMIT, read).await, Err(ErrorKind::GaveUp.into()));
             let number = AtomicNumber::new(client, "/a").unwrap();
-            assert_eq!(assert_duration(&env, LIMIT, number.add(1)).await, Ok(Outcome::NotApplied(Reason::GaveUp)));
-            assert!(matches!(
-                assert_duration(&env, LIMIT, ensure_path(client, "/a", None)).await,
-                Err(Error::TimedOut { .. })
-            ));
-            assert_eq!(assert_duration(&env, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, number.add(1)).await, Err(ErrorKind::GaveUp.into()));
+            assert!(matches!(assert_duration(&env, LIMIT, ensure_path(client, "/a", None)).await,
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. })));
+            assert_eq!(assert_duration(&env, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_APPLIED.into()));
             let batcher = WriteBatcher::new(client);
             let batched = assert_duration(&env, LIMIT, batcher.write(Op::create("/a", b""))).await;
-            assert!(matches!(batched, Err(Error::TimedOut { .. })));
+            assert!(matches!(&batched, Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. })));
             let mut writes = BulkWrites::new(client, [Op::create("/a", b"")]);
-            assert_eq!(assert_duration(&env, LIMIT, writes.next()).await.unwrap().result, Err(NOT_APPLIED));
-            assert_eq!(assert_duration(&env, LIMIT, held.transaction().create("/a", b"")).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, writes.next()).await.unwrap().result, Err(NOT_APPLIED.into()));
+            assert_eq!(
+                assert_duration(&env, LIMIT, held.transaction().create("/a", b"")).await,
+                Err(NOT_APPLIED.into())
+            );
             // The client that a recipe exposes has the default timeout too.
-            assert_eq!(assert_duration(&env, LIMIT, updater.client().exists("/a")).await, Err(NOT_APPLIED));
+            assert_eq!(assert_duration(&env, LIMIT, updater.client().exists("/a")).await, Err(NOT_APPLIED.into()));
         };
         env.while_disconnected(calls).await;
 
@@ -54,7 +55,7 @@ fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
         let barrier = Barrier::new(client, "/f").unwrap();
         let lease = TimeLease::new(client, "/g", "us", || SystemTime::UNIX_EPOCH).unwrap();
         let candidate = LeaderLatch::new(client, "/h").unwrap().campaign();
-        let term = candidate.gained().await.unwrap();
+        let term = candidate.gained().await.unwrap().clone();
         let observer = LeaderObserver::new(client, "/h").unwrap();
         let releases = ConfigReleases::new(client, "/i", RawSettings).unwrap();
         let discovery = discovery::Discovery::new(client, "/j").unwrap();
@@ -74,7 +75,7 @@ fn calls_of_recipes_that_wait_for_no_other_client_time_out_by_default() {
         env.wait_for_retries().await;
         let calls = async {
             assert_time_out!(&env, barrier.set(), barrier.is_set(), barrier.remove());
-            assert_time_out!(&env, lease.try_obtain(LIMIT), lease.give_up(), releases.list(), releases.prune());
+            assert_time_out!(&env, lease.obtain_now(LIMIT), lease.give_up(), releases.list(), releases.prune());
             assert_time_out!(&env, candidate.proclaim(&term, b""), candidate.epoch(&term, "/k"));
             assert_time_out!(&env, candidate.participants(), observer.participants());
         };
@@ -111,7 +112,12 @@ fn nodes_are_deleted_after_their_release_has_timed_out() {
                 assert_duration(&env, LIMIT, partition.release()).await,
                 assert_duration(&env, LIMIT, partitioner_member.leave()).await,
             ];
-            assert!(results.iter().all(|result| matches!(result, Err(Error::TimedOut { .. }))), "{results:?}");
+            assert!(
+                results
+                    .iter()
+                    .all(|result| matches!(&result, Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }))),
+                "{results:?}"
+            );
             // Stay disconnected well beyond `LIMIT`: the background deletes must not give up.
             env.sleep_ms(2_000).await;
         };
@@ -137,9 +143,9 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
             drop(DoubleBarrier::new(client, "/double_barrier", 1).unwrap().enter().await.unwrap());
             Barrier::new(client, "/barrier").unwrap().wait().await.unwrap();
             let candidate = LeaderLatch::new(client, "/election").unwrap().campaign();
-            candidate.gained().await.unwrap();
-            _ = Queue::new(&env.other_client, "/queue").unwrap().put(b"").await.unwrap();
-            _ = WorkQueue::new(&env.other_client, "/work").unwrap().put(b"").await.unwrap();
+            _ = candidate.gained().await.unwrap();
+            Queue::new(&env.other_client, "/queue").unwrap().put(b"").await.unwrap();
+            WorkQueue::new(&env.other_client, "/work").unwrap().put(b"").await.unwrap();
             let queue = Queue::new(client, "/queue").unwrap().exact();
             let work = WorkQueue::new(client, "/work").unwrap();
             _ = (queue.take().await.unwrap(), work.take().await.unwrap());
@@ -153,7 +159,7 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
 
             assert_eq!(client.metrics().operations.iter().map(|operation| operation.timed_out).sum::<u64>(), 0);
             assert_eq!(env.ephemerals(), [""; 0]);
-            assert_eq!(client.exists("/").await, Err(NOT_APPLIED), "the limit is in effect");
+            assert_eq!(client.exists("/").await, Err(NOT_APPLIED.into()), "the limit is in effect");
         },
     );
 }

@@ -8,13 +8,13 @@ fn all_recipes_take_a_string_as_data() {
         let client = &env.client;
         let host = String::from("host-7");
         let _holders = (
-            Lock::new(client, "/a")?.text(&host).acquire().await?,
-            RwLock::new(client, "/b")?.text(&host).read().await?,
-            MultiLock::new(client, ["/c"])?.text(&host).acquire().await?,
-            Semaphore::new(client, "/d", 1)?.text(&host).acquire().await?,
-            DoubleBarrier::new(client, "/e", 1)?.text(&host).enter().await?,
-            LeaderLatch::new(client, "/f")?.text(&host).campaign(),
-            KeptNode::new(client, "/g")?.text(&host).keep(),
+            Lock::new(client, "/a")?.data(&host).acquire().await?,
+            RwLock::new(client, "/b")?.data(&host).read().await?,
+            MultiLock::new(client, ["/c"])?.data(&host).acquire().await?,
+            Semaphore::new(client, "/d", 1)?.data(&host).acquire().await?,
+            DoubleBarrier::new(client, "/e", 1)?.data(&host).enter().await?,
+            LeaderLatch::new(client, "/f")?.data(&host).campaign(),
+            KeptNode::new(client, "/g")?.data(&host).keep(),
         );
         env.wait_for_retries().await;
 

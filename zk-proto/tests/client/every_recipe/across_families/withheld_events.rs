@@ -34,7 +34,7 @@ fn periodic_rechecks_recover_from_faults() {
         // A second contender waits during those 12 s, so that a waiter's recheck gets faults too.
         drop(zip(env.retry_once(async || lock.acquire().await), release).await);
         env.wait_for_retries().await;
-        assert_eq!([node.current().data().unwrap(), &tree.get("/a/b").unwrap().data], ["second"; 2]);
+        assert_eq!([node.snapshot().unwrap().data().unwrap(), &tree.get("/a/b").unwrap().unwrap().data], ["second"; 2]);
     });
 }
 
@@ -123,7 +123,7 @@ fn lock_checks_do_not_starve_cache_checks() {
         // One interval for each of the five locks, one for the cache, and one for its pause.
         env.sleep_ms(CHECK_INTERVAL_MS * 7).await;
 
-        assert!(cache.current().data().is_some());
+        assert!(cache.snapshot().unwrap().data().is_some());
     });
 }
 

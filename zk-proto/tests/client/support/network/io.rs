@@ -15,10 +15,13 @@ use std::{
 };
 
 use bytes::BytesMut;
-use zk_proto::{Delivery, Instant, Server, client::Io};
+use zk_proto::{
+    Delivery, Instant, Server,
+    client::{ClockedDriver, Driver, Io},
+};
 use zk_testing::server::Options;
 
-use super::{Connection, server::JournaledServer};
+use super::{Clock, Connection, server::JournaledServer};
 
 /// The session timeout that servers grant.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
@@ -78,7 +81,6 @@ pub(crate) struct Socket {
 
 #[derive(Default)]
 pub(crate) struct State {
-    elapsed: Duration,
     /// The DNS addresses of each host name.
     pub(crate) names: HashMap<String, Vec<SocketAddr>>,
     /// The servers that SRV records list, by name.
@@ -101,6 +103,7 @@ pub(crate) struct State {
 pub(crate) struct Network {
     state: Rc<RefCell<State>>,
     server: Rc<RefCell<JournaledServer>>,
+    clock: Clock,
 }
 
 /// The client's end of a connection.
@@ -128,7 +131,13 @@ impl Network {
         let state = State { names: names.collect(), ..State::default() };
         let mut options = Options::default();
         options.max_session_timeout = Some(max_timeout);
-        Self { state: Rc::new(state.into()), server: Rc::new(JournaledServer::new(options).into()) }
+        // The origin of the clock is arbitrary.
+        let clock = Clock::new(Instant::from_nanos(1));
+        Self { state: Rc::new(state.into()), server: Rc::new(JournaledServer::new(options).into()), clock }
+    }
+
+    pub(crate) fn lend_clock(&self, driver: Driver) -> ClockedDriver {
+        self.clock.lend_to(driver)
     }
 
     pub(crate) fn state(&self) -> RefMut<'_, State> {
@@ -140,7 +149,7 @@ impl Network {
     }
 
     pub(crate) fn advance(&self, duration: Duration) {
-        self.state().elapsed += duration;
+        self.clock.set(self.now() + duration);
     }
 
     pub(crate) fn slow_down_lookups(&self, time: Duration) {
@@ -192,8 +201,7 @@ impl Io for Network {
     type Timer = ();
 
     fn now(&self) -> Instant {
-        // The origin of the clock is arbitrary.
-        Instant::from_nanos(1) + self.state().elapsed
+        self.clock.get()
     }
 
     /// Returns made-up TCP statistics, or `None` if the test has set no listener for the address.

@@ -9,16 +9,42 @@
 pub(crate) mod io;
 pub(crate) mod server;
 
-use std::mem;
+use std::{
+    mem,
+    sync::{Arc, Mutex},
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use zk_proto::{
     Instant, LinkId, Machine, Wants, Zxid,
-    client::Driver,
+    client::{ClockedDriver, Driver},
     code::{ErrorCode, EventType, KeeperState},
     record::{ReplyHeader, WatcherEvent},
     wire::{Encoder, split_frame},
 };
+
+/// The virtual time, which clients can read too.
+#[derive(Clone)]
+pub(crate) struct Clock(Arc<Mutex<Instant>>);
+
+impl Clock {
+    pub(crate) fn new(now: Instant) -> Self {
+        Self(Arc::new(Mutex::new(now)))
+    }
+
+    pub(crate) fn get(&self) -> Instant {
+        *self.0.lock().unwrap()
+    }
+
+    pub(crate) fn set(&self, now: Instant) {
+        *self.0.lock().unwrap() = now;
+    }
+
+    pub(crate) fn lend_to(&self, driver: Driver) -> ClockedDriver {
+        let clock = self.clone();
+        driver.with_clock(move || clock.get())
+    }
+}
 
 #[derive(Default)]
 pub(crate) struct Connection {
@@ -78,7 +104,7 @@ pub(crate) struct Link {
 impl Link {
     /// Opens or closes the connection, as `driver.wants()` says. Returns the previous connection,
     /// or `None` if nothing changed.
-    pub(crate) fn open_or_close_as_wanted(&mut self, driver: &mut Driver, now: Instant) -> Option<Connection> {
+    pub(crate) fn open_or_close_as_wanted(&mut self, driver: &mut ClockedDriver, now: Instant) -> Option<Connection> {
         let wanted = match driver.wants() {
             Wants::Link { id, .. } => Some(id),
             Wants::Offline | Wants::Nothing(_) => None,
@@ -94,7 +120,7 @@ impl Link {
     }
 
     /// Appends the driver's output to `to_server`. Returns whether the server has bytes to read.
-    pub(crate) fn transmit(&mut self, driver: &mut Driver, now: Instant) -> bool {
+    pub(crate) fn transmit(&mut self, driver: &mut ClockedDriver, now: Instant) -> bool {
         while let Some(transmit) = self.id.and_then(|id| driver.poll_transmit(id, now)) {
             self.connection.to_server.put(transmit);
         }
@@ -102,7 +128,7 @@ impl Link {
     }
 
     /// Passes all of the server's output to the driver. Returns whether there was any.
-    pub(crate) fn deliver_all(&mut self, driver: &mut Driver, now: Instant) -> bool {
+    pub(crate) fn deliver_all(&mut self, driver: &mut ClockedDriver, now: Instant) -> bool {
         let Some(id) = self.id else { return false };
         if !self.has_input() {
             return false;
@@ -112,7 +138,7 @@ impl Link {
     }
 
     /// Passes the server's next frame to the driver. Returns whether there was one.
-    pub(crate) fn deliver_frame(&mut self, driver: &mut Driver, now: Instant) -> bool {
+    pub(crate) fn deliver_frame(&mut self, driver: &mut ClockedDriver, now: Instant) -> bool {
         let Some(id) = self.id else { return false };
         if !self.has_input() {
             return false;
@@ -127,7 +153,7 @@ impl Link {
     }
 
     /// Tells the driver that its connection has broken, and returns that connection.
-    pub(crate) fn cut(&mut self, driver: &mut Driver, now: Instant) -> Connection {
+    pub(crate) fn cut(&mut self, driver: &mut ClockedDriver, now: Instant) -> Connection {
         driver.handle_disconnected(self.id.take().expect("there is a link to cut"), now);
         mem::take(&mut self.connection)
     }

@@ -504,7 +504,8 @@ fn format_event<T: Debug, W: Debug>(event: &Event<T, W>) -> String {
     match event {
         Event::Reply { tag, result: Ok(_) } => format!("{}: Ok", format_tag(tag)),
         Event::Reply { tag, result: Err(error) } => format!("{}: {error:?}", format_tag(tag)),
-        Event::Watch { watch, event } => format!("{}: {:?} {}", format_tag(watch), event.kind, event.path),
+        Event::Watch { watch, event: Ok(event) } => format!("{}: {:?} {}", format_tag(watch), event.kind, event.path),
+        Event::Watch { watch, event: Err(gap) } => format!("{}: {gap:?}", format_tag(watch)),
         Event::State(State::Connected { resumed, read_only, .. }) => {
             let which = if *resumed { "resumed" } else { "new" };
             let mode = if *read_only { " read-only" } else { "" };

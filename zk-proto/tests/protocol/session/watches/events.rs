@@ -149,7 +149,7 @@ fn an_event_has_a_zxid_if_the_server_sends_one() {
     // Servers before 3.9 send -1 in place of the zxid.
     for (on_wire, reported) in [(0x42, Some(Zxid(0x42))), (-1, None)] {
         pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", on_wire));
-        let Some(Event::Watch { event, .. }) = pair.next_event() else { panic!("expected a watch event") };
+        let Some(Event::Watch { event: Ok(event), .. }) = pair.next_event() else { panic!("expected a watch event") };
         assert_eq!(event.zxid, reported);
     }
 }

@@ -181,7 +181,7 @@ fn a_one_shot_request_that_is_sent_again_stays_carried() {
 
     pair.reconnect();
 
-    assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed", "persistent: Resync /a"]);
+    assert_eq!(pair.take_events(), ["Suspended(Hangup)", "Connected resumed", "persistent: Resync"]);
     let sent = pair.take_requests();
     assert_eq!(ops(&sent), [OpCode::SetWatches2, OpCode::GetData]);
     assert!(!sent[1].record::<GetDataRequest>().watch);

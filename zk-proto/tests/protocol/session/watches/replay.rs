@@ -4,7 +4,7 @@
 //! Suppose `/a` has changed in between. The server then fires a one-shot watch on `/a` at once. It
 //! does not do so for a persistent watch, so the session gives each of those a `Resync` event.
 
-use super::{NO_ZXID, persistent, recursive, register_watch, register_watch_on_missing_node};
+use super::{NO_ZXID, persistent, recursive, register_watch, register_watch_on_missing_node, set_watch};
 use crate::session::support::*;
 
 /// A busy server refuses setWatches with `ThrottledOp`. The session then defers those watches, and
@@ -145,7 +145,7 @@ fn persistent_watches_get_a_resync_each_time_their_replay_is_throttled() {
         let sent = pair.expect_request(OpCode::SetWatches2);
         pair.refuse(&sent, ErrorCode::ThrottledOp);
         // The watch misses all changes until the resend.
-        assert_eq!(pair.take_events(), ["w: Resync /a"]);
+        assert_eq!(pair.take_events(), ["w: Resync"]);
         pair.advance(BACK_OFF);
     }
 
@@ -222,7 +222,7 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
     let mut pair = Pair::connected();
     register_watch(&mut pair, &persistent("/a"));
     register_watch(&mut pair, &GetData::new("/once"));
-    register_watch(&mut pair, &recursive("/b"));
+    set_watch(&mut pair, &recursive("/b"), "b");
 
     for _ in 0..3 {
         pair.reconnect();
@@ -231,11 +231,11 @@ fn every_persistent_watch_gets_a_resync_after_a_reconnect_before_any_other_event
         // The session pauses its input, so that this change cannot overtake the `Resync` events.
         assert!(!pair.session().wants_input(), "input must pause until the resync events are fetched");
 
-        let reported = ["Suspended(Hangup)", "Connected resumed", "w: Resync /a", "w: Resync /b"];
+        let reported = ["Suspended(Hangup)", "Connected resumed", "w: Resync", "b: Resync"];
         assert_eq!(pair.take_events(), reported);
         // The change is still in the input buffer. An empty read makes the session process it.
         pair.deliver(&[]);
-        assert_eq!(pair.take_events(), ["w: NodeDataChanged /b/c"]);
+        assert_eq!(pair.take_events(), ["b: NodeDataChanged /b/c"]);
         pair.answer(&set_watches, &[]);
     }
 }
@@ -250,7 +250,7 @@ fn resync_events_that_were_not_fetched_survive_another_lost_link() {
     let reported = pair.take_events();
 
     // One `Resync` after the last reconnect covers both gaps.
-    assert_eq!(reported.last().map(String::as_str), Some("w: Resync /a"));
+    assert_eq!(reported.last().map(String::as_str), Some("w: Resync"));
     assert_eq!(reported.iter().filter(|line| line.contains("Resync")).count(), 1);
 }
 
@@ -283,15 +283,15 @@ fn a_server_that_refuses_to_set_watches_is_disconnected() {
 #[test]
 fn a_server_before_3_6_ends_persistent_watches_and_the_rest_are_replayed() {
     let mut pair = Pair::connected();
-    register_watch(&mut pair, &persistent("/persistent"));
-    register_watch(&mut pair, &recursive("/recursive"));
+    set_watch(&mut pair, &persistent("/persistent"), "persistent");
+    set_watch(&mut pair, &recursive("/recursive"), "recursive");
     register_watch(&mut pair, &GetData::new("/once"));
     pair.reconnect();
     pair.take_events();
     assert_eq!(pair.take_ops(), [OpCode::SetWatches2]);
 
     pair.deliver(&reply(SET_WATCHES_XID, -1, ErrorCode::Unimplemented, &[]));
-    assert_eq!(pair.take_events(), ["w: Unsupported /persistent", "w: Unsupported /recursive", "Suspended(Left)"]);
+    assert_eq!(pair.take_events(), ["persistent: Unsupported", "recursive: Unsupported", "Suspended(Left)"]);
     pair.connect(&Handshake::default());
 
     let sent = pair.expect_request(OpCode::SetWatches);

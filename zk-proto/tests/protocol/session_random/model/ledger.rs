@@ -17,9 +17,7 @@ use zk_proto::{
     code::ErrorCode,
     path,
     request::{Exists, GetChildren2, GetData, WatchKind},
-    session::{
-        DisconnectReason, Event, Reply, RequestError, RequestId, State, WatchId, WatchedEvent, WatchedEventKind,
-    },
+    session::{DisconnectReason, Event, Reply, RequestError, RequestId, State, WatchGap, WatchId, WatchedEvent},
 };
 
 /// The end of the reply to an unknown operation: zxid -1 in 8 bytes, and the error code
@@ -329,8 +327,7 @@ impl Ledger {
         }
     }
 
-    fn on_watch_event(&mut self, tag: u32, event: &WatchedEvent) {
-        let kind = event.kind;
+    fn on_watch_event(&mut self, tag: u32, event: &Result<WatchedEvent, WatchGap>) {
         assert!(!self.removed.contains(&tag), "watch {tag} fired after its removal");
         if self.recently_removed.contains(&tag) {
             return;
@@ -340,13 +337,13 @@ impl Ledger {
         self.unreadable_children.overdue_watches.remove(&tag);
         let needs_resync = self.awaiting_resync.remove(&tag);
         // A hostile server may refuse to restore a watch, which then ends without a resync.
-        let is_unsupported = kind == WatchedEventKind::Unsupported;
+        let is_unsupported = *event == Err(WatchGap::Unsupported);
         let may_skip_resync = is_unsupported && !self.servers_are_honest;
         if !may_skip_resync {
             assert_eq!(
                 needs_resync,
-                kind == WatchedEventKind::Resync,
-                "watch {tag} got {kind:?}; `Resync` must come first after a reconnect, and at no other time"
+                *event == Err(WatchGap::Resync),
+                "watch {tag} got {event:?}; `Resync` must come first after a reconnect, and at no other time"
             );
         }
         if !watch.kind.is_persistent() || is_unsupported {
@@ -354,8 +351,9 @@ impl Ledger {
         } else {
             // Forget the node's state, because its change is now reported. Match by suffix, because
             // the event's path (`/a`) lacks the chroot that the keys have (`/app/a`). Other nodes
-            // may match too, and all do for `/`. Forgetting them only skips some checks.
-            watch.known_states.retain(|path, _| !path.ends_with(event.path.trim_end_matches('/')));
+            // may match too, and all do for `/` and for a gap. Forgetting them only skips checks.
+            let reported = event.as_ref().map_or("/", |event| event.path.as_str());
+            watch.known_states.retain(|path, _| !path.ends_with(reported.trim_end_matches('/')));
         }
     }
 

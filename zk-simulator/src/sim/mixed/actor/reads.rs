@@ -2,7 +2,7 @@
 //! its [`WatchSet`](crate::sim::mixed::watch_set::WatchSet).
 
 use zk_proto::{
-    client::{Error, Watcher},
+    client::ErrorKind,
     code::{AddWatchMode, ErrorCode},
     request::ReadResult,
 };
@@ -11,7 +11,10 @@ use super::{
     Actor,
     calls::{CallOutcome, KnownBeforeCall, Observed},
 };
-use crate::sim::mixed::{stream::EventSequenceChecker, watch_set::KnownState};
+use crate::sim::mixed::{
+    stream::EventSequenceChecker,
+    watch_set::{AnyWatcher, KnownState},
+};
 
 /// The most watches that a process keeps.
 const MAX_WATCHES: usize = 12;
@@ -20,12 +23,11 @@ impl Actor {
     pub(super) async fn get_data(&self, path: &str) {
         let before = self.known_before_call();
         let call = self.client.get_data(path);
-        let call = if self.process.once_in(3) { call.resend() } else { call };
         match self.call(&format!("get {path}"), call, self.draw_call_mode()).await {
             CallOutcome::Returned(Ok((data, stat))) => {
                 self.check_against_history(path, Observed::Data(&data, &stat), &before)
             }
-            CallOutcome::Returned(Err(Error::Server(ErrorCode::NoNode))) => {
+            CallOutcome::Returned(Err(error)) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode) => {
                 self.check_against_history(path, Observed::Missing, &before)
             }
             CallOutcome::Returned(Err(_)) | CallOutcome::Cancelled | CallOutcome::Ignored => {}
@@ -35,7 +37,6 @@ impl Actor {
     pub(super) async fn exists(&self, path: &str) {
         let before = self.known_before_call();
         let call = self.client.exists(path);
-        let call = if self.process.once_in(3) { call.resend() } else { call };
         if let Some(stat) = self.call_in_random_mode(&format!("exists {path}"), call).await {
             self.check_against_history(path, Observed::from_exists(stat.as_ref()), &before);
         }
@@ -44,7 +45,7 @@ impl Actor {
     pub(super) async fn get_children(&self, path: &str) {
         let before = self.known_before_call();
         if let Some((children, stat)) =
-            self.call_in_random_mode(&format!("list {path}"), self.client.get_children(path).resend()).await
+            self.call_in_random_mode(&format!("list {path}"), self.client.get_children(path)).await
         {
             self.check_against_history(path, Observed::Stat(&stat), &before);
             if usize::try_from(stat.num_children) != Ok(children.len()) {
@@ -72,7 +73,7 @@ impl Actor {
                 self.check_against_history(path, Observed::Data(&data, &node.stat), &before);
             }
             // An injected fault, such as an ACL change, explains the error.
-            ReadResult::Error(code) if self.process.is_injected_refusal(&scope, &Error::Server(*code)) => {}
+            ReadResult::Error(code) if self.process.is_injected_refusal(&scope, &ErrorKind::Server(*code).into()) => {}
             // Any other error must mean that the node is missing.
             ReadResult::Error(_) => self.check_against_history(path, Observed::Missing, &before),
             ReadResult::Children(_) => self.process.fail("reads", "a multi read returned a child list for `get_data`"),
@@ -161,8 +162,8 @@ impl Actor {
     }
 
     /// Hands a watcher to the `WatchSet`, which checks its events against `known`.
-    fn track_watch(&self, path: &str, watcher: Watcher, known: KnownState, before: &KnownBeforeCall) {
-        self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher, known, before.zxid);
+    fn track_watch(&self, path: &str, watcher: impl Into<AnyWatcher>, known: KnownState, before: &KnownBeforeCall) {
+        self.watch_set.borrow_mut().add(&self.process, &self.client, path, watcher.into(), known, before.zxid);
     }
 
     pub(super) async fn watch_persistently(&self, path: &str) {

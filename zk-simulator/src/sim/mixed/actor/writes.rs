@@ -64,8 +64,8 @@ impl Actor {
     /// Deletes `path`, sometimes with a guessed version, which may cause `BadVersion`. A delete
     /// carries no value, so the ledger does not record it.
     pub(super) async fn delete(&self, path: &str) {
-        let version = self.process.rng(|rng| if rng.once_in(3) { Version::Exactly(1) } else { Version::Any });
-        let call = self.client.delete(path).version(version);
+        let call = self.client.delete(path);
+        let call = if self.process.once_in(3) { call.version(1) } else { call };
         self.call(&format!("delete {path}"), call, self.draw_call_mode()).await;
     }
 

@@ -3,7 +3,7 @@
 //! Clients change nodes at random with [`edit_randomly`], while caches watch those nodes. Begin
 //! with `node`. `tree` tests the caches that report events. `replay` builds a tree from these
 //! events, and compares it with the committed history. Each client also has a cache of which it
-//! only calls `caught_up`.
+//! only calls `caught_up` and `synced`.
 
 mod node;
 mod replay;

@@ -9,7 +9,7 @@ use zk_proto::recipes::{NodeCache, NodeState, NodeView};
 
 use super::{edit_once, edit_randomly};
 use crate::sim::futures::{cancel_after_polls, until_phase};
-use crate::sim::recipes::catch_up;
+use crate::sim::recipes::catch_up::{self, Freshness};
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{CancelOdds, Task};
@@ -26,6 +26,7 @@ workload! {
     runs_on_3_4: true,
     must_cover: [
         catch_up::CAUGHT_UP,
+        catch_up::SYNCED_AFTER_WRITE,
         catch_up::ON_3_4,
         catch_up::ON_3_9,
         catch_up::AFTER_DISCONNECT,
@@ -80,7 +81,7 @@ impl Script for NodeCaches {
         for entry in self.final_caches.of_live_clients() {
             let (cache, reported) = &entry.value;
             let path = cache.path();
-            let view = cache.current();
+            let view = cache.snapshot().map_err(|error| entry.violation(Self::CHECK, format!("at rest: {error}")))?;
             let reported = reported.borrow();
             // `trouble` is the error of the cache's last read. `revision` is the node's `czxid` and
             // `mzxid`.
@@ -99,8 +100,7 @@ impl Script for NodeCaches {
     }
 }
 
-/// Compares a view with the committed `node`, which is `None` if it does not exist. `Unknown`, the
-/// view before the first read, matches nothing.
+/// Compares a view with the committed `node`, which is `None` if it does not exist.
 fn view_matches(node: Option<&CommittedNode>, view: &NodeState) -> bool {
     match (node, view) {
         (None, NodeState::Absent) => true,
@@ -108,7 +108,7 @@ fn view_matches(node: Option<&CommittedNode>, view: &NodeState) -> bool {
             node.data.as_deref().unwrap_or_default() == &**data
                 && (node.czxid, node.mzxid, node.version) == (stat.czxid, stat.mzxid, stat.version)
         }
-        (None | Some(_), NodeState::Unknown | NodeState::Absent | NodeState::Present { .. }) => false,
+        (None, NodeState::Present { .. }) | (Some(_), NodeState::Absent) => false,
     }
 }
 
@@ -119,7 +119,8 @@ impl Worker<NodeCaches> {
         while !self.has_client_ended() {
             let path = self.choose(&NODES);
             let cache = NodeCache::new(&self.client, path).expect("the path is valid");
-            let mut view = cache.current();
+            let Some(mut view) = self.wait_until_loaded(&cache).await else { break };
+            check_next_view(&self, path, &view, &view);
             self.check_some_views(&cache, path, &mut view).await;
             if self.have_faults_ended() {
                 self.keep_until_the_end(cache, path, view).await;
@@ -130,7 +131,21 @@ impl Worker<NodeCaches> {
         self.wait_for_shutdown().await;
     }
 
-    /// Caches a random node, calls `caught_up` a few times, and starts over.
+    /// Returns the first view of a new cache, or `None` if the client ends first.
+    async fn wait_until_loaded(&self, cache: &NodeCache) -> Option<NodeView> {
+        let _hang_guard = self.detect_hang(format!("to load {}", cache.path()));
+        let scope = self.call_scope(&[cache.path()]);
+        self.require(cache.snapshot().is_err(), || "a cache has a view before its first read".to_owned());
+        loop {
+            match cache.when(|view| Some(view.clone())).await {
+                Ok(view) => return Some(view),
+                Err(error) => self.check_load_error(&scope, &error),
+            }
+            self.sleep_up_to_ms(1_000).await.ok()?;
+        }
+    }
+
+    /// Caches a random node, checks how fresh it is a few times, and starts over.
     async fn catch_up(self) {
         while self.may_start_work() {
             let path = self.choose(&NODES);
@@ -138,7 +153,10 @@ impl Worker<NodeCaches> {
             self.catch_up_repeatedly(
                 path,
                 async || edit_once(&self, path, &["x"], 0).await,
-                async || cache.caught_up().await,
+                async |freshness| match freshness {
+                    Freshness::CaughtUp => cache.caught_up().await,
+                    Freshness::Synced => cache.synced().await,
+                },
                 |view, promise| promise.check(path, view.stat().map(|stat| stat.mzxid)),
             )
             .await;
@@ -188,17 +206,11 @@ impl Worker<NodeCaches> {
 
 /// Checks that `next` is a committed state, and not older than `view`.
 fn check_next_view(task: &Task, path: &str, view: &NodeView, next: &NodeView) {
-    let checked = task.oracle(|oracle| match &next.node {
+    if let Some(stat) = next.stat() {
         // A view must equal the committed node as of the view's own `mzxid`.
-        NodeState::Present { stat, .. } if !view_matches(oracle.node_at(path, stat.mzxid), &next.node) => {
-            Err(Violation::new("node cache", format!("the view of {path} matches no committed state: {next:?}")))
-        }
-        NodeState::Unknown if view.is_initialized() => {
-            Err(Violation::new("node cache", "an initialized view became Unknown again"))
-        }
-        NodeState::Unknown | NodeState::Absent | NodeState::Present { .. } => Ok(()),
-    });
-    task.expect(checked);
+        let is_committed = task.oracle(|oracle| view_matches(oracle.node_at(path, stat.mzxid), &next.node));
+        task.require(is_committed, || format!("the view of {path} matches no committed state: {next:?}"));
+    }
     check_order_and_count_changes(task, path, view, next);
 }
 
@@ -216,8 +228,8 @@ fn check_order_and_count_changes(task: &Task, path: &str, view: &NodeView, next:
             }
         }
         (NodeState::Present { .. }, NodeState::Absent) => task.count("deleted"),
-        (NodeState::Unknown | NodeState::Absent, NodeState::Present { .. }) => task.count("created"),
-        (NodeState::Unknown | NodeState::Absent | NodeState::Present { .. }, _) => {}
+        (NodeState::Absent, NodeState::Present { .. }) => task.count("created"),
+        (NodeState::Absent, NodeState::Absent) => {}
     }
     match (view.is_stale, next.is_stale) {
         (false, true) => task.count("stale"),

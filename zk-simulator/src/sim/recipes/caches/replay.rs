@@ -1,10 +1,12 @@
 //! Replays the events of a cache into a tree, and checks that tree against the committed history.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use zk_proto::{
-    Zxid, path,
+    Zxid,
+    client::Error,
+    path,
     recipes::{CacheEvent, CachedNode},
 };
 
@@ -20,13 +22,15 @@ pub(super) struct Replay {
     /// Whether the cache stores the data of nodes, besides their `Stat`.
     has_data: bool,
     nodes: BTreeMap<Arc<str>, Arc<CachedNode>>,
+    /// The nodes whose last event was `Unreadable`.
+    unreadable: BTreeSet<Arc<str>>,
     /// Whether a `Synced` event has come, and no `Stale` event since.
     is_synced: bool,
 }
 
 impl Replay {
     pub(super) fn new(root: &'static str, levels: std::ops::RangeInclusive<usize>, has_data: bool) -> Self {
-        Self { root, levels, has_data, nodes: BTreeMap::new(), is_synced: false }
+        Self { root, levels, has_data, nodes: BTreeMap::new(), unreadable: BTreeSet::new(), is_synced: false }
     }
 
     /// Applies an event, and fails the run if the event is wrong.
@@ -38,6 +42,7 @@ impl Replay {
             CacheEvent::Updated { .. } => "updated",
             CacheEvent::Removed { .. } if self.is_synced => "removed",
             CacheEvent::Removed { .. } => "removed while stale",
+            CacheEvent::Unreadable { .. } => "unreadable",
             CacheEvent::Synced { .. } => "synced",
             _ => "stale",
         });
@@ -51,6 +56,10 @@ impl Replay {
             CacheEvent::Added { path, node } => self.add_node(oracle, &path, node),
             CacheEvent::Updated { path, old, node } => self.update_node(oracle, &path, &old, node),
             CacheEvent::Removed { path, node } => self.remove_node(&path, &node),
+            CacheEvent::Unreadable { path, .. } => {
+                self.unreadable.insert(path);
+                Ok(())
+            }
             CacheEvent::Synced { zxid } => {
                 self.is_synced = true;
                 self.check_synced(oracle, zxid)
@@ -65,6 +74,7 @@ impl Replay {
 
     fn add_node(&mut self, oracle: &Oracle, path: &Arc<str>, node: Arc<CachedNode>) -> Result<(), String> {
         self.check_node(oracle, path, &node)?;
+        self.unreadable.remove(path);
         let parent = path::parent(path).unwrap_or("/");
         let is_top_level = level(self.root, path) == Some(*self.levels.start());
         if !is_top_level && !self.nodes.contains_key(parent) {
@@ -77,8 +87,8 @@ impl Replay {
     }
 
     /// Applies an `Updated` event. `old` must be the state that was last reported, and `node` a
-    /// later state of the same node. A recreated node, which has another `czxid`, must not be
-    /// reported as an update.
+    /// later state of the same node. A node that is readable again may be unchanged. A recreated
+    /// node, which has another `czxid`, must not be reported as an update.
     fn update_node(
         &mut self,
         oracle: &Oracle,
@@ -87,7 +97,8 @@ impl Replay {
         node: Arc<CachedNode>,
     ) -> Result<(), String> {
         self.check_node(oracle, path, &node)?;
-        let is_later = old.stat.czxid == node.stat.czxid && old.stat.mzxid < node.stat.mzxid;
+        let is_recovery = self.unreadable.remove(path) && old.stat.mzxid == node.stat.mzxid;
+        let is_later = old.stat.czxid == node.stat.czxid && (old.stat.mzxid < node.stat.mzxid || is_recovery);
         match self.nodes.insert(path.clone(), node) {
             Some(reported) if *reported == *old && is_later => Ok(()),
             reported => {
@@ -186,18 +197,22 @@ impl Replay {
         }
     }
 
-    /// Checks that the tree equals the cache's own view, once all events were taken.
+    /// Checks that the tree equals the cache's own view, once all events were taken. The view has
+    /// an error in place of each node at or below an unreadable one.
     pub(super) fn check_against<'a>(
         &self,
-        view: impl Iterator<Item = (&'a str, &'a Arc<CachedNode>)>,
+        view: impl Iterator<Item = (String, Result<&'a Arc<CachedNode>, Error>)>,
     ) -> Result<(), Violation> {
-        // Compare names, because the view of a `ChildrenCache` has no full paths.
-        let view: Vec<(&str, &CachedNode)> = view.map(|(path, node)| (path::name(path), &**node)).collect();
-        let replayed = self.nodes.iter().map(|(path, node)| (path::name(path), &**node));
-        if replayed.eq(view.iter().copied()) {
+        let view: BTreeMap<_, _> = view.collect();
+        let is_reported = |(path, node): (&String, &Result<&Arc<CachedNode>, Error>)| match node {
+            Ok(node) => self.nodes.get(path.as_str()) == Some(node),
+            Err(_) => path::ancestors(path).any(|node| self.unreadable.contains(node)),
+        };
+        if view.iter().all(is_reported) && self.nodes.keys().all(|path| view.contains_key(&**path)) {
             return Ok(());
         }
-        let what = format!("replaying the events gives {:?}, but the cache has {view:?}", self.nodes);
+        let Self { nodes, unreadable, .. } = self;
+        let what = format!("the events give {nodes:?}, and {unreadable:?} as unreadable, but the cache has {view:?}");
         Err(Violation::new("events", what))
     }
 }

@@ -7,14 +7,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use zk_proto::{
-    client::Client,
+    client::{Client, Error},
     path,
     recipes::{CacheEvents, CachedNode, ChildrenCache, TreeCache},
 };
 
 use super::{edit_once, edit_randomly, replay::Replay};
 use crate::sim::futures::{cancel_after_polls, now_or_never, until_phase};
-use crate::sim::recipes::catch_up::{self, Promise};
+use crate::sim::recipes::catch_up::{self, Freshness, Promise};
 use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::{ClientEnded, NO_POLL_LIMIT};
@@ -36,6 +36,7 @@ workload! {
     runs_on_3_4: true,
     must_cover: [
         catch_up::CAUGHT_UP,
+        catch_up::SYNCED_AFTER_WRITE,
         catch_up::ON_3_4,
         catch_up::ON_3_9,
         catch_up::AFTER_DISCONNECT,
@@ -46,6 +47,7 @@ workload! {
         "updated",
         "removed",
         "removed while stale",
+        "unreadable",
         "synced",
         "stale",
         // A wait for the next event was cancelled.
@@ -69,6 +71,7 @@ workload! {
     runs_on_3_4: true,
     must_cover: [
         catch_up::CAUGHT_UP,
+        catch_up::SYNCED_AFTER_WRITE,
         catch_up::ON_3_4,
         catch_up::ON_3_9,
         catch_up::AFTER_DISCONNECT,
@@ -79,6 +82,7 @@ workload! {
         "updated",
         "removed",
         "removed while stale",
+        "unreadable",
         "synced",
         "stale",
         "events given up",
@@ -145,22 +149,30 @@ impl Cache {
     }
 
     fn compare_with(&self, replay: &Replay) -> Result<(), Violation> {
+        // A cache that has not loaded has no snapshot.
         match self {
-            Self::Children(cache) => replay.check_against(cache.snapshot().iter()),
-            Self::Tree(cache) => replay.check_against(cache.snapshot().iter()),
+            Self::Children(cache) => cache.snapshot().map_or(Ok(()), |view| {
+                replay.check_against(view.iter().map(|(name, node)| (format!("{PARENT}/{name}"), node)))
+            }),
+            Self::Tree(cache) => cache
+                .snapshot()
+                .map_or(Ok(()), |view| replay.check_against(view.iter().map(|(path, node)| (path.to_owned(), node)))),
         }
     }
 
     fn check_at_rest(&self, oracle: &Oracle) -> Result<(), String> {
         let (is_valid, view) = match self {
             Self::Children(cache) => {
-                let view = cache.snapshot();
+                let view = cache.snapshot().map_err(|error| error.to_string())?;
                 let is_parent_flag_right = view.has_parent() == oracle.node(PARENT).is_some();
-                (!view.is_stale() && view.errors().next().is_none() && is_parent_flag_right, format!("{view:?}"))
+                (
+                    !view.is_stale() && view.iter().all(|(_, node)| node.is_ok()) && is_parent_flag_right,
+                    format!("{view:?}"),
+                )
             }
             Self::Tree(cache) => {
-                let view = cache.snapshot();
-                (!view.is_stale() && view.errors().is_empty(), format!("{view:?}"))
+                let view = cache.snapshot().map_err(|error| error.to_string())?;
+                (!view.is_stale() && view.iter().all(|(_, node)| node.is_ok()), format!("{view:?}"))
             }
         };
         if is_valid { Ok(()) } else { Err(format!("the view is stale, has errors, or has_parent() is wrong: {view}")) }
@@ -200,15 +212,14 @@ impl Worker<Caches> {
             }
             self.count("dropped");
             drop(cache);
-            // Check the remaining events, until the stream of the dropped cache ends.
-            while let Some(event) = until_phase(&self, Phase::Leaving, events.next()).await.flatten() {
-                replay.apply(&self, event);
-            }
+            // The stream has its own clone of the cache, so only the client's end may end it.
+            let has_ended = self.take_ready_events(&mut events, &mut replay).is_break();
+            self.require(!has_ended || self.has_client_ended(), || "dropping a cache has ended its events".to_owned());
         }
         self.wait_for_shutdown().await;
     }
 
-    /// Starts a cache, calls `caught_up` a few times, and starts over.
+    /// Starts a cache, checks how fresh it is a few times, and starts over.
     async fn catch_up(self) {
         while self.may_start_work() {
             // A rare padded node breaks this promise, and ends the batching in its session.
@@ -227,10 +238,12 @@ impl Worker<Caches> {
         self.catch_up_repeatedly(
             ROOT,
             async || edit_once(self, ROOT, &TREE_NAMES, DEPTH).await,
-            async || cache.caught_up().await,
+            async |freshness| match freshness {
+                Freshness::CaughtUp => cache.caught_up().await,
+                Freshness::Synced => cache.synced().await,
+            },
             |view, promise| {
-                let is_readable = |path: &&String| !path::ancestors(path).any(|node| view.errors().contains_key(node));
-                for path in paths.iter().filter(is_readable) {
+                for path in paths {
                     check_cached(promise, ROOT, path, view.get(path));
                 }
             },
@@ -242,13 +255,15 @@ impl Worker<Caches> {
         self.catch_up_repeatedly(
             PARENT,
             async || edit_once(self, PARENT, &CHILD_NAMES, 1).await,
-            async || cache.caught_up().await,
+            async |freshness| match freshness {
+                Freshness::CaughtUp => cache.caught_up().await,
+                Freshness::Synced => cache.synced().await,
+            },
             |view, promise| {
                 if view.has_parent() || !promise.may_lack_replaced(PARENT, PARENT) {
                     promise.check_with(PARENT, view.has_parent(), |node| node.is_some());
                 }
-                let is_readable = |path: &&String| view.errors().all(|(denied, _)| denied != *path);
-                for path in paths.iter().filter(is_readable) {
+                for path in paths {
                     check_cached(promise, PARENT, path, view.get(path::name(path)));
                 }
             },
@@ -374,15 +389,15 @@ impl Worker<Caches> {
             Cache::Children(cache) => {
                 let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await else { return };
                 self.count_if(!view.has_parent(), "parent missing");
-                !view.is_stale() && view.is_initialized()
+                !view.is_stale() && cache.snapshot().is_ok()
             }
             Cache::Tree(cache) => {
                 let Some(Ok(view)) = until_phase(self, Phase::Settling, cache.synced()).await else { return };
-                !view.is_stale() && view.is_initialized()
+                !view.is_stale() && cache.snapshot().is_ok()
             }
         };
         self.count("waited for everything");
-        self.require(is_current, || "synced() returned a stale or uninitialized view".to_owned());
+        self.require(is_current, || "synced() returned a stale view, or before the load".to_owned());
     }
 
     /// Waits until the children have not changed for a while. Other clients keep changing them, so
@@ -397,8 +412,10 @@ impl Worker<Caches> {
     }
 }
 
-/// Checks what a cache at `root` shows of `path` after `caught_up`.
-fn check_cached(promise: Promise<'_>, root: &str, path: &str, shown: Option<&Arc<CachedNode>>) {
+/// Checks what a cache at `root` shows of `path` after `caught_up` or `synced`.
+fn check_cached(promise: Promise<'_>, root: &str, path: &str, shown: Result<Option<&Arc<CachedNode>>, Error>) {
+    // The view promises nothing about an unreadable node.
+    let Ok(shown) = shown else { return };
     if shown.is_some() || !promise.may_lack_replaced(root, path) {
         promise.check(path, shown.map(|node| node.stat.mzxid));
     }

@@ -91,10 +91,7 @@ fn check_status(entry: &Entry<Monitored>) -> Result<(), Violation> {
     if entry.was_lost.get() {
         return Err(entry.violation("guard", format!("has a guard that is {status:?} after its loss")));
     }
-    // A client that was given no clock learns the time only when its driver runs. Its guards may
-    // notice a loss late, so they are exempt.
-    let Some(clock) = entry.task.driver_clock else { return Ok(()) };
-    let now = clock.local_time(entry.task.now());
+    let now = entry.task.clock.local_time(entry.task.now());
     match entry.task.client.valid_until() {
         Some(until) if now < until => Ok(()),
         until => Err(entry.violation("guard", format!("has a {status:?} guard at {now:?}, past its limit {until:?}"))),

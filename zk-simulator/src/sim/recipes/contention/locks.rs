@@ -200,7 +200,7 @@ impl Worker<Locks> {
     /// Revokes the lock, and waits for its guard to notice. Stops waiting if the lock is lost.
     async fn revoke_own_lock(&self, guard: &LockGuard) {
         if revoke(&self.client, guard.path()).await.is_ok() {
-            let revoked = self.client.timeout(Duration::from_secs(3), cancel_on(guard.revoked(), guard.lost()));
+            let revoked = self.timeout(Duration::from_secs(3), cancel_on(guard.revoked(), guard.lost()));
             self.count_if(matches!(revoked.await, Ok(Some(_))), "revoked");
         }
     }

@@ -6,7 +6,7 @@
 //! after a downgrade. The tokens in that node must never decrease.
 
 use zk_proto::{
-    client::Error,
+    client::{Error, ErrorKind},
     code::ErrorCode,
     recipes::{LockGuard, LockStatus, RwLock, RwLockLayout, WriteGuard},
 };
@@ -215,7 +215,7 @@ impl Worker<Holders> {
                 return Some(read);
             }
             // The writer's node is gone: its session has expired, or an operator has deleted it.
-            Some(Err(Error::SessionChanged)) => self.count(counter::DOWNGRADE_FAILED),
+            Some(Err(error)) if *error.kind() == ErrorKind::SessionChanged => self.count(counter::DOWNGRADE_FAILED),
             Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => self.count(counter::DOWNGRADE_FAILED),
             Some(Err(error)) => self.check_error(&scope, &error),
         }

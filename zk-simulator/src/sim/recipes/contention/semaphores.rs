@@ -6,7 +6,7 @@
 
 use zk_proto::{
     Zxid,
-    recipes::{Lease, LockStatus, Maximum, Semaphore, SemaphoreLayout},
+    recipes::{Lease, Leases, LockStatus, Maximum, Semaphore, SemaphoreLayout},
 };
 
 use super::{AcquirePlan, Parent, WaitWeights, check_all_free, spawn_contenders};
@@ -186,7 +186,7 @@ impl Worker<Holders> {
     }
 
     /// Checks the number of holders, then uses and releases each lease while operators interfere.
-    async fn hold(&self, spec_index: usize, requested_after: Zxid, mut leases: Vec<Lease>) {
+    async fn hold(&self, spec_index: usize, requested_after: Zxid, mut leases: Leases) {
         let assumed_holds = &self.shared.assumed_holds;
         let path = SEMAPHORES[spec_index].path;
         for lease in &leases {
@@ -226,7 +226,7 @@ impl Worker<Holders> {
                 1..3 => self.count_guarded_write(lease.transaction().set_data(GUARDED, b"", None).await),
                 _ => {}
             }
-            _ = self.client.timeout(hold_time, lease.lost()).await;
+            _ = self.timeout(hold_time, lease.lost()).await;
         }
         if let LockStatus::Lost(loss) = lease.status() {
             self.count_loss(loss);

@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use zk_proto::{
-    client::Error,
+    client::ErrorKind,
     code::ErrorCode,
     path,
     recipes::{Group, GroupEvent, GroupLayout, KeptState, Member, Members, Membership},
@@ -206,7 +206,7 @@ fn check_observer(observer: &Entry<Observer>, oracle: &Oracle) -> Result<(), Vio
     let violation = |what: &str| {
         Err(observer.violation(GroupScript::CHECK, format!("(observer {} of {path}): {what}", observer.unique_number)))
     };
-    let view = observer.members.snapshot();
+    let Ok(view) = observer.members.snapshot() else { return violation("the member list has not loaded at rest") };
     if view.is_stale() || !observer.is_synced.get() {
         return violation("the member list is still stale at rest");
     }
@@ -230,7 +230,7 @@ fn matches_node(member: &Member, name: &str, node: &NodeState, layout: GroupLayo
         _ => (name.split_once('-').map(|(_, id)| id.to_string()).unwrap_or_default(), data),
     };
     member.id == id
-        && member.payload == payload
+        && member.payload() == Ok(&payload)
         && member.joined == Some(node.czxid)
         && member.updated == Some(node.mzxid)
 }
@@ -305,7 +305,7 @@ impl Worker<GroupScript> {
             Ok(membership) => membership,
             // This error is valid even if `has_joined_with_id` is false: a member that is still
             // leaving keeps its id in the `Group`, but is no longer in `active_members`.
-            Err(Error::Server(ErrorCode::NodeExists)) if needs_unique_ids => {
+            Err(error) if *error.kind() == ErrorKind::Server(ErrorCode::NodeExists) && needs_unique_ids => {
                 self.count("refused to join twice");
                 return None;
             }
@@ -326,7 +326,9 @@ impl Worker<GroupScript> {
         let observers = self.shared.observers.all();
         let own_observer = observers.iter().find(|observer| observer.task.process_number() == self.process_number());
         let Some(observer) = own_observer else { return };
-        let is_shown = observer.members.snapshot().by_id(id).next().is_some();
+        // A view that has not loaded shows nothing.
+        let Ok(view) = observer.members.snapshot() else { return };
+        let is_shown = view.by_id(id).next().is_some();
         self.count_if(is_shown, "shown at once");
         // A client that has ended knows of no members.
         self.require(is_shown || self.has_client_ended(), || {

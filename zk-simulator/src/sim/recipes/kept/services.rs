@@ -10,10 +10,14 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use zk_proto::{
-    SessionId, path,
+    SessionId,
+    client::{Error, ErrorKind},
+    path,
     recipes::{
         KeptState,
-        discovery::{Discovery, ServiceDirectory, ServiceInstance, ServiceRegistration, ServiceType, Strategy},
+        discovery::{
+            Discovery, ServiceDirectory, ServiceInstance, ServiceProvider, ServiceRegistration, ServiceType, Strategy,
+        },
     },
 };
 
@@ -132,13 +136,12 @@ fn check_registered(entry: &Entry<Registered>, oracle: &Oracle) -> Result<String
 /// Checks that a directory lists exactly the committed children of `path`: each either as the
 /// stored instance, or as unreadable with the right parse error.
 fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) -> Result<(), String> {
-    let view = directory.snapshot();
+    let view = directory.snapshot().map_err(|error| format!("it has not loaded at rest: {error}"))?;
     if view.is_stale() {
         return Err("the view is still stale at rest".to_string());
     }
-    let mut count = 0;
     // `found.node` is the name of the instance's node, and `found.created` its `czxid`.
-    for found in view.iter() {
+    for found in view.iter().flatten() {
         let node = oracle
             .node(&format!("{path}/{}", found.node))
             .ok_or_else(|| format!("{} is listed, but does not exist", found.node))?;
@@ -147,23 +150,17 @@ fn check_directory(oracle: &Oracle, path: &str, directory: &ServiceDirectory) ->
         if !is_same || found.created != node.czxid {
             return Err(format!("{found:?} differs from the committed node {node:?}"));
         }
-        count += 1;
     }
-    for (path, error) in view.unreadable() {
-        let data = oracle.node(path).map(|node| node.data.clone().unwrap_or_default());
-        let parse_error = data.as_ref().and_then(|data| ServiceInstance::from_json(data).err());
-        if parse_error.as_ref() != Some(error) {
-            return Err(format!(
-                "{path} is listed as unreadable ({error}), but its data {data:?} gives {parse_error:?}"
-            ));
+    for error in view.iter().filter_map(Result::err) {
+        let data = error.path().and_then(|path| oracle.node(path)).map(|node| node.data.clone().unwrap_or_default());
+        let parse_error = data.as_ref().and_then(|data| ServiceInstance::from_json(data).err()).map(Error::from);
+        if parse_error.as_ref() != Some(&error) {
+            return Err(format!("an entry is an error ({error}), but its data {data:?} gives {parse_error:?}"));
         }
     }
     let stored: Vec<&str> = oracle.children(path).collect();
-    if count + view.unreadable().len() != stored.len() {
-        return Err(format!(
-            "expected {stored:?}, found {count} instances and the unreadable nodes {:?}",
-            view.unreadable()
-        ));
+    if view.iter().count() != stored.len() {
+        return Err(format!("expected {stored:?}, found {view:?}"));
     }
     Ok(())
 }
@@ -189,27 +186,7 @@ impl Worker<Registrations> {
         ];
         let provider = directory.provider(self.choose(&strategies));
         while self.may_start_work() {
-            let view = directory.snapshot();
-            self.count_if(!view.unreadable().is_empty(), "garbage seen");
-            let usable = view.iter().filter(|instance| instance.enabled).count();
-            match provider.pick_for("key") {
-                Some(picked) => {
-                    self.count(if view.is_stale() { "picked without a connection" } else { "picked" });
-                    self.require(picked.enabled, || format!("the provider picked a disabled instance: {picked:?}"));
-                    if self.once_in(3) {
-                        // Enough errors make the provider treat the instance as down.
-                        provider.note_error(&picked);
-                    }
-                }
-                None => {
-                    self.count("nothing picked");
-                    // Even if `note_error` has marked all instances as down, the provider picks
-                    // one. So `None` is correct only if no instance is enabled.
-                    self.require(usable == 0, || {
-                        format!("the provider picked none of {usable} enabled instances: {view:?}")
-                    });
-                }
-            }
+            self.pick_once(&directory, &provider);
             if self.once_in(10) {
                 self.toggle_invalid_node(service).await;
             }
@@ -218,6 +195,37 @@ impl Worker<Registrations> {
             }
         }
         self.wait_for_shutdown().await;
+    }
+
+    fn pick_once(&self, directory: &ServiceDirectory, provider: &ServiceProvider) {
+        let picked = provider.pick_for("key");
+        let Ok(view) = directory.snapshot() else {
+            return self.require(picked.is_err(), || format!("the provider picked before the load: {picked:?}"));
+        };
+        let errors: Vec<Error> = view.iter().filter_map(Result::err).collect();
+        self.count_if(!errors.is_empty(), "garbage seen");
+        match picked {
+            Ok(picked) => {
+                self.count(if view.is_stale() { "picked without a connection" } else { "picked" });
+                self.require(picked.enabled, || format!("the provider picked a disabled instance: {picked:?}"));
+                if self.once_in(3) {
+                    // Enough errors make the provider treat the instance as down.
+                    provider.note_error(&picked);
+                }
+            }
+            Err(error) => {
+                self.count("nothing picked");
+                // Even if `note_error` has marked all instances as down, the provider picks one.
+                // So an error is correct only if no instance is enabled.
+                let usable = view.iter().flatten().filter(|instance| instance.enabled).count();
+                self.require(usable == 0, || {
+                    format!("the provider picked none of {usable} enabled instances: {view:?}")
+                });
+                let is_expected =
+                    if errors.is_empty() { *error.kind() == ErrorKind::NoInstance } else { errors.contains(&error) };
+                self.require(is_expected, || format!("the provider failed with `{error}` for {view:?}"));
+            }
+        }
     }
 
     /// Creates the unreadable node of a service, or deletes it if it exists.

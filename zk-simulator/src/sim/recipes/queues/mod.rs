@@ -36,9 +36,9 @@ use std::time::Duration;
 
 use zk_proto::{
     SessionId,
-    client::{Error, States},
+    client::{Error, ErrorKind, States},
     code::ErrorCode,
-    recipes::{Put, ensure_path},
+    recipes::ensure_path,
     session::State,
 };
 
@@ -195,18 +195,18 @@ impl Task {
     async fn run_put(
         &self,
         roots: &[&str],
-        call: impl Future<Output = Result<Put, Error>>,
+        call: impl Future<Output = Result<(), Error>>,
         max_polls: usize,
-    ) -> Option<Result<Put, Error>> {
+    ) -> Option<Result<(), Error>> {
         let scope = self.call_scope(roots);
         let outcome = until_phase(self, Phase::Leaving, cancel_after_polls(call, max_polls)).await.flatten();
         match &outcome {
-            Some(Ok(Put::Done)) => self.count("put"),
-            Some(Ok(Put::Unknown)) => self.count(counter::PUT_UNKNOWN),
-            Some(Ok(Put::Full)) => self.count("put refused: full"),
-            // `Put` is non-exhaustive.
-            Some(Ok(_)) => {}
-            Some(Err(error)) => self.check_error(&scope, error),
+            Some(Ok(())) => self.count("put"),
+            Some(Err(error)) => match error.kind() {
+                ErrorKind::Lost => self.count(counter::PUT_UNKNOWN),
+                ErrorKind::QueueFull => self.count("put refused: full"),
+                _ => self.check_error(&scope, error),
+            },
             None => self.count(counter::PUT_CANCELLED),
         }
         outcome
@@ -236,21 +236,12 @@ impl Task {
 }
 
 /// Checks that the outcome of a put agrees with the number of nodes created for the item `text`.
-///
-/// `may_duplicate` means that the put retries after an unknown outcome. An error then does not rule
-/// out a node, because an earlier attempt may have created one.
-fn check_put(
-    text: &str,
-    outcome: Option<&Result<Put, Error>>,
-    may_duplicate: bool,
-    created_nodes: usize,
-) -> Result<(), Violation> {
+fn check_put(text: &str, outcome: Option<&Result<(), Error>>, created_nodes: usize) -> Result<(), Violation> {
     let is_wrong = match outcome {
-        Some(Ok(Put::Done)) => created_nodes == 0,
-        Some(Ok(Put::Full)) => created_nodes > 0,
-        Some(Err(error)) => error.is_certainly_not_applied() && !may_duplicate && created_nodes > 0,
-        // The outcome is unknown, or the put has not returned. Either way, it promises nothing.
-        Some(Ok(_)) | None => false,
+        Some(Ok(())) => created_nodes == 0,
+        Some(Err(error)) => error.is_certainly_not_applied() && created_nodes > 0,
+        // A put that has not returned promises nothing.
+        None => false,
     };
     ensure(!is_wrong, "put", || format!("the put of {text} returned {outcome:?}, but created {created_nodes} nodes"))
 }

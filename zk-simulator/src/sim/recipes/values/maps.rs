@@ -2,22 +2,25 @@
 //! Each view of the map must be a committed state, and views never go backwards.
 //!
 //! An entry is a node with non-empty data. Its `set_by` is that node's `mzxid`. An entry is
-//! *rejected* if the codec cannot read its data. It then keeps its older value, if it had one.
+//! *rejected* if the codec cannot read its data. It then keeps its last good state. If the view
+//! knows none, the entry is an error.
 
 use zk_proto::{
     Zxid,
+    client::{Error, ErrorKind},
     recipes::{MapEntry, SharedMap, SharedMapView, ValueCodec},
 };
 
-use super::{Decimal, INVALID_DATA, Seen, has_value};
+use super::{Decimal, INVALID_DATA, Ledger, NOT_SET_FROM_REJECTED_VIEW, Seen, has_value, is_invalid};
 use crate::sim::check::exceptions::Exception;
 use crate::sim::check::refusal_log::CallScope;
-use crate::sim::recipes::catch_up;
+use crate::sim::recipes::catch_up::{self, Freshness};
 use crate::sim::recipes::counter;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Pause;
 use crate::sim::recipes::views::Subscriber;
-use crate::sim::{NodeState, Oracle};
+use crate::sim::recipes::writes::{AnonymousWrites, Reported};
+use crate::sim::{Change, NodeState, Oracle, Violation};
 
 const MAP: &str = "/settings";
 
@@ -31,20 +34,23 @@ workload! {
     /// Shared maps.
     pub struct Maps;
     name: "maps",
-    script: Maps,
+    script: MapScript::default(),
     must_cover: [
         catch_up::CAUGHT_UP,
+        catch_up::SYNCED_AFTER_WRITE,
         // Views.
         "seen",
         "seen stale",
         "seen rejected, with an older value",
         "seen rejected, without a value",
+        "seen as an error",
         counter::ENTRY_LEFT_VIEW,
         // Writes through the map. "seeded" is `set_if_missing`.
         "seeded",
         "set",
         "set as expected",
         "not set: it was not as expected",
+        NOT_SET_FROM_REJECTED_VIEW,
         "removed",
         "removed, with another below it",
         // The four cases of `change_as_operator`.
@@ -60,7 +66,14 @@ workload! {
     ],
 }
 
-impl Script for Maps {
+#[derive(Default)]
+struct MapScript {
+    ledger: Ledger,
+    /// The calls that delete or empty an entry, by its path.
+    removals: AnonymousWrites,
+}
+
+impl Script for MapScript {
     const CHECK: &'static str = "maps";
 
     fn start(worker: Worker<Self>) {
@@ -70,22 +83,63 @@ impl Script for Maps {
             worker.spawn(worker.clone().write_randomly());
         }
     }
+
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        self.ledger.check_at_rest(oracle)
+    }
 }
 
-impl Worker<Maps> {
+/// A subscription to the map.
+struct MapSubscriber<'a> {
+    worker: &'a Worker<MapScript>,
+    scope: &'a CallScope,
+    map: SharedMap<Decimal>,
+}
+
+impl Subscriber for MapSubscriber<'_> {
+    type View = SharedMapView<u64>;
+
+    fn current(&self) -> Result<Self::View, Error> {
+        self.map.current()
+    }
+
+    async fn ready(&self) -> Result<Self::View, Error> {
+        self.map.ready().await
+    }
+
+    async fn changed(&self, known: &Self::View) -> Result<Self::View, Error> {
+        self.map.changed(known).await
+    }
+
+    fn check_view(&self, previous: Option<&Self::View>, view: &Self::View) {
+        self.worker.check_view(self.scope, previous, view);
+    }
+
+    fn is_newest(&self, view: &Self::View, oracle: &Oracle) -> bool {
+        let is_current = |key: &str| {
+            let committed = oracle.node(&format!("{MAP}/{key}")).filter(|node| has_value(node));
+            match view.entry(key) {
+                Ok(entry) => entry.map(MapEntry::set_by) == committed.map(|node| node.mzxid),
+                Err(error) => is_rejection(&error) && is_invalid(committed),
+            }
+        };
+        !view.is_stale() && KEYS.into_iter().all(is_current)
+    }
+
+    fn is_invalid(&self, _: &Oracle) -> bool {
+        // An invalid entry is an error only in its own place.
+        false
+    }
+}
+
+impl Worker<MapScript> {
     /// Subscribes to the map, checks some views, and starts over. After the last fault, the view
     /// must become up to date.
     async fn watch(self) {
         while self.may_start_work() {
             let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
             let scope = self.call_scope(&[MAP]);
-            let subscriber = Subscriber {
-                current: || map.current(),
-                changed: async |previous| map.changed(previous).await,
-                check_change: |previous, view| self.check_view(previous, view),
-                is_newest: is_up_to_date,
-            };
-            self.follow_views(&scope, MAX_CHANGES, subscriber).await;
+            self.follow_views(&scope, MAX_CHANGES, MapSubscriber { worker: &self, scope: &scope, map }).await;
         }
         self.wait_for_shutdown().await;
     }
@@ -96,13 +150,21 @@ impl Worker<Maps> {
             self.catch_up_repeatedly(
                 MAP,
                 async || _ = self.client.set_data(&format!("{MAP}/{}", self.choose(&KEYS)), b"1").await,
-                async || map.caught_up().await,
+                async |freshness| match freshness {
+                    Freshness::CaughtUp => map.caught_up().await,
+                    Freshness::Synced => map.ready().await,
+                },
                 |view, promise| {
                     for key in KEYS {
-                        let set_by = view.entry(key).map(|entry| entry.set_by());
-                        promise.check_with(&format!("{MAP}/{key}"), set_by, |node| {
-                            node.filter(|node| has_value(node)).map(|node| node.mzxid)
-                        });
+                        let path = format!("{MAP}/{key}");
+                        match view.entry(key) {
+                            Ok(entry) => promise.check_with(&path, entry.map(MapEntry::set_by), |node| {
+                                node.filter(|node| has_value(node)).map(|node| node.mzxid)
+                            }),
+                            Err(error) if is_rejection(&error) => promise.check_with(&path, true, is_invalid),
+                            // The view promises nothing about an unreadable entry.
+                            Err(_) => {}
+                        }
                     }
                 },
             )
@@ -111,11 +173,19 @@ impl Worker<Maps> {
     }
 
     /// Checks each entry that has changed between two consecutive views of one subscriber.
-    fn check_view(&self, previous: &SharedMapView<u64>, view: &SharedMapView<u64>) {
+    fn check_view(&self, scope: &CallScope, previous: Option<&SharedMapView<u64>>, view: &SharedMapView<u64>) {
         self.count_if(view.is_stale(), "seen stale");
         self.require(view.entries().all(|(key, _)| KEYS.contains(&key)), || format!("an unknown key: {view:?}"));
         for key in KEYS {
-            match (previous.entry(key).map(Seen::of_entry), view.entry(key).map(Seen::of_entry)) {
+            let old = previous.and_then(|previous| previous.entry(key).ok()?).map(Seen::of_entry);
+            let new = match view.entry(key) {
+                Ok(entry) => entry.map(Seen::of_entry),
+                Err(error) => {
+                    self.check_entry_error(scope, key, old, &error);
+                    continue;
+                }
+            };
+            match (old, new) {
                 // Both views show the same write, so there is no change to check.
                 (Some(old), Some(new)) if old.set_by == new.set_by => {}
                 (old, Some(new)) => {
@@ -128,18 +198,37 @@ impl Worker<Maps> {
         }
     }
 
+    /// Checks an error in place of an entry. `old` is what the previous view has shown there.
+    fn check_entry_error(&self, scope: &CallScope, key: &str, old: Option<Seen>, error: &Error) {
+        if !is_rejection(error) {
+            return self.check_load_error(scope, error);
+        }
+        self.count("seen as an error");
+        let path = format!("{MAP}/{key}");
+        let since = old.map_or(Zxid(0), |old| old.set_by);
+        let was_invalid = self.oracle(|oracle| oracle.states(&path, since, oracle.last()).into_iter().any(is_invalid));
+        self.require(was_invalid, || format!("the view rejects valid data: {error}"));
+        // An entry keeps its last good state, until its node is deleted or emptied.
+        let has_lost_state = old.is_some() && !self.was_ever_absent_or_empty(&path, since, self.last_committed());
+        self.require(!has_lost_state, || format!("the view has lost its last good state {old:?}: {error}"));
+    }
+
     async fn write_randomly(self) {
         let map = SharedMap::new(&self.client, MAP, Decimal).expect("the path is valid");
         let write = async || {
             let key = self.choose(&KEYS);
-            let new = self.random_below(5) as u64;
+            let ledger = &self.shared.ledger;
+            let new = ledger.draw_value(&self);
             let path = format!("{MAP}/{key}");
             let _hang_guard = self.detect_hang(format!("to write {key}"));
             let scope = self.call_scope(&[&path]);
             match self.random_below(12) {
                 0 | 1 => self.change_as_operator(&path, &Decimal.write(&new)).await,
-                2 => _ = self.check_and_count_write(&scope, "seeded", map.set_if_missing(key, &new).await),
-                3 => _ = self.check_and_count_write(&scope, "set", map.set(key, &new).await),
+                2 => {
+                    let reported = self.judge_write_of_state(&scope, &map.set_if_missing(key, &new).await);
+                    ledger.record(&self, new, "seeded", reported);
+                }
+                3 => ledger.record(&self, new, "set", self.judge_write(&scope, &map.set(key, &new).await)),
                 4 => self.set_and_cancel(&map, key, new).await,
                 5 | 6 => self.remove_entry(&scope, &map, key).await,
                 _ => self.compare_and_set(&scope, &map, key, new).await,
@@ -154,24 +243,32 @@ impl Worker<Maps> {
     }
 
     async fn remove_entry(&self, scope: &CallScope, map: &SharedMap<Decimal>, key: &str) {
-        // `remove` cannot delete a node with children. It clears the node's data instead, and only
-        // then returns a `Stat`.
-        let emptied = self.check_and_count_write(scope, "removed", map.remove(key).await).flatten();
-        self.count_if(emptied.is_some(), "removed, with another below it");
+        let path = format!("{MAP}/{key}");
+        let removal = self.shared.removals.begin(self, &path);
+        let reported = self.judge_write_of_state(scope, &map.remove(key).await);
+        self.count_write("removed", reported);
+        self.shared.removals.finish(self, removal, reported, |change, oracle| is_removal(&path, change, oracle));
+        // `remove` cannot delete a node with children. It clears the node's data instead.
+        let is_emptied = self.oracle(|oracle| oracle.node(&path).is_some_and(|node| !has_value(node)));
+        self.count_if(reported == Reported::Applied && is_emptied, "removed, with another below it");
     }
 
     /// Writes on the basis of a view that may be outdated. Catches a `compare_and_set` that
     /// succeeds although the entry has changed since that view.
     async fn compare_and_set(&self, scope: &CallScope, map: &SharedMap<Decimal>, key: &str, new: u64) {
-        let view = map.current();
+        let Ok(view) = map.current() else { return };
         // Gives other clients a chance to write.
         _ = self.sleep_up_to_ms(300).await;
-        let Some(zxid) = self.count_compare_and_set(scope, map.compare_and_set(&view, key, &new).await) else {
+        let result = map.compare_and_set(&view, key, &new).await;
+        let expected = match view.entry(key) {
+            Ok(entry) if entry.is_none_or(|entry| entry.rejected().is_none()) => entry.map(MapEntry::set_by),
+            Ok(_) | Err(_) => return self.shared.ledger.record_write_from_rejected_view(self, new, &result),
+        };
+        let Some(zxid) = self.shared.ledger.record_compare_and_set(self, scope, new, result) else {
             // The write was not applied, or its zxid is unknown.
             return;
         };
         let path = format!("{MAP}/{key}");
-        let expected = view.entry(key).map(MapEntry::set_by);
         let is_valid = self.oracle(|oracle| was_compare_and_set_valid(oracle, &path, zxid, expected));
         self.require(is_valid, || {
             format!("compare-and-set of {key} succeeded at {zxid}, but its mzxid was not {expected:?}")
@@ -182,22 +279,26 @@ impl Worker<Maps> {
     /// corrupts its node.
     async fn change_as_operator(&self, path: &str, data: &[u8]) {
         let client = &self.client;
-        match self.random_below(5) {
-            0 => self.count_if(client.set_data(path, b"").await.is_ok(), "emptied"),
-            1 => self.count_if(client.delete(path).await.is_ok(), "deleted"),
-            2 => self.count_if(client.multi().delete(path, None).create(path, data).await.is_ok(), "made anew"),
-            _ => self.count_if(client.set_data(path, INVALID_DATA).await.is_ok(), "spoilt"),
+        let removal = self.shared.removals.begin(self, path);
+        let (counter, reported) = match self.random_below(5) {
+            0 => ("emptied", Reported::of(&client.set_data(path, b"").await)),
+            1 => ("deleted", Reported::of(&client.delete(path).await)),
+            2 => ("made anew", Reported::of(&client.multi().delete(path, None).create(path, data).await)),
+            _ => ("spoilt", Reported::of(&client.set_data(path, INVALID_DATA).await)),
         };
+        self.count_if(reported == Reported::Applied, counter);
+        self.shared.removals.finish(self, removal, reported, |change, oracle| is_removal(path, change, oracle));
     }
 }
 
-fn is_up_to_date(view: &SharedMapView<u64>, oracle: &Oracle) -> bool {
-    let committed = KEYS.into_iter().filter_map(|key| {
-        let node = oracle.node(&format!("{MAP}/{key}"))?;
-        has_value(node).then_some((key, node.mzxid))
-    });
-    let viewed = view.entries().map(|(key, entry)| (key, entry.set_by()));
-    !view.is_stale() && viewed.eq(committed)
+/// Returns whether `change` has deleted or emptied the entry at `path`.
+fn is_removal(path: &str, change: &Change, oracle: &Oracle) -> bool {
+    let is_entry_at = |zxid| oracle.node_at(path, zxid).is_some_and(has_value);
+    *change.path == *path && is_entry_at(Zxid(change.zxid.0 - 1)) && !is_entry_at(change.zxid)
+}
+
+fn is_rejection(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::NotAValue(_))
 }
 
 /// Returns whether the compare-and-set in transaction `write_zxid` was right to succeed. Just

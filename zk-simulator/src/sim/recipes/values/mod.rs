@@ -3,27 +3,34 @@
 //!
 //! Writers sometimes store invalid data. If a node goes from `7` to `?`, the view must report that
 //! the codec has rejected the data, and keep the value 7.
+//!
+//! Half of the writes have a unique value, by which a [`Ledger`] checks their reported outcomes.
 
 mod maps;
 mod single;
+
+use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
 use zk_proto::{
     Zxid,
     client::Error,
-    recipes::{CodecError, MapEntry, Outcome, SharedView, ValueCodec},
+    recipes::{CodecError, MapEntry, SharedView, ValueCodec},
     record::Stat,
 };
 
 use super::task::Task;
-use crate::sim::NodeState;
+use super::writes::{Cause, Reported};
 use crate::sim::check::refusal_log::CallScope;
+use crate::sim::{NodeState, Oracle, Violation, report::ensure};
 
 pub use maps::Maps;
 pub use single::Values;
 
 /// Data that the codec rejects.
 const INVALID_DATA: &[u8] = b"?";
+
+const NOT_SET_FROM_REJECTED_VIEW: &str = "not set: the view was rejected";
 
 /// Numbers in decimal.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +69,81 @@ impl Seen {
     fn of_entry(entry: &MapEntry<u64>) -> Self {
         Self { set_by: entry.set_by(), value: entry.value().copied(), is_rejected: entry.rejected().is_some() }
     }
+}
+
+/// Values below this repeat, so that clients sometimes write the same data. The others are unique.
+const REPEATED_VALUES: u64 = 5;
+
+/// Hands out the values to write, and checks what the recipe reports about the unique ones.
+#[derive(Default)]
+struct Ledger {
+    unique_values: Cell<u64>,
+    /// The values whose write was reported as certainly not applied.
+    not_applied: RefCell<Vec<u64>>,
+}
+
+impl Ledger {
+    fn draw_value(&self, task: &Task) -> u64 {
+        if task.once_in(2) {
+            return task.random_below(REPEATED_VALUES as usize) as u64;
+        }
+        REPEATED_VALUES + self.unique_values.replace(self.unique_values.get() + 1)
+    }
+
+    /// Counts and checks the result of writing `value`. Increments `counter` if it was applied.
+    fn record(&self, task: &Task, value: u64, counter: &'static str, reported: Reported) {
+        task.count_write(counter, reported);
+        if value < REPEATED_VALUES {
+            return;
+        }
+        if reported.is_not_applied() {
+            self.not_applied.borrow_mut().push(value);
+        }
+        let is_committed = task.oracle(|oracle| !oracle.writes_of(&Decimal.write(&value)).is_empty());
+        let is_wrong = if is_committed { reported.is_not_applied() } else { reported == Reported::Applied };
+        task.ensure(!is_wrong, "outcome", || {
+            format!("the write of {value} was reported as {reported:?}, but is_committed is {is_committed}")
+        });
+    }
+
+    /// Checks that no write was committed after its call had reported it as not applied.
+    fn check_at_rest(&self, oracle: &Oracle) -> Result<(), Violation> {
+        self.not_applied.borrow().iter().try_for_each(|value| {
+            let commits = oracle.writes_of(&Decimal.write(value));
+            ensure(commits.is_empty(), "outcome", || {
+                format!("the write of {value} was reported as not applied, but committed at {commits:?}")
+            })
+        })
+    }
+
+    /// As `record`, for a conditional write. Returns its zxid if it was applied. After a lost
+    /// reply, even an applied write may have no `Stat`, and so no known zxid.
+    fn record_compare_and_set(
+        &self,
+        task: &Task,
+        scope: &CallScope,
+        value: u64,
+        result: Result<Option<Stat>, Error>,
+    ) -> Option<Zxid> {
+        let reported = task.judge_write(scope, &result);
+        task.count_if(reported.is_not_applied(), "not set: it was not as expected");
+        self.record(task, value, "set as expected", reported);
+        Some(result.ok()??.mzxid)
+    }
+
+    /// As `record`, for a conditional write whose view does not show the node's data.
+    fn record_write_from_rejected_view(&self, task: &Task, value: u64, result: &Result<Option<Stat>, Error>) {
+        let reported = Reported::of(result);
+        task.require(reported == Reported::NotApplied(Cause::Other), || {
+            format!("compare-and-set returned {result:?} for a view that does not show the data")
+        });
+        task.count(NOT_SET_FROM_REJECTED_VIEW);
+        self.record(task, value, "set as expected", reported);
+    }
+}
+
+fn is_invalid(node: Option<&NodeState>) -> bool {
+    node.is_some_and(|node| node.data.as_deref() == Some(INVALID_DATA))
 }
 
 /// Returns whether a node has data. Maps treat an empty node as absent.
@@ -123,30 +205,14 @@ impl Task {
         })
     }
 
-    /// Counts the outcome of a write. If the write was applied, increments `counter` and returns
-    /// the write's output.
-    fn check_and_count_write<T>(
-        &self,
-        scope: &CallScope,
-        counter: &'static str,
-        outcome: Result<Outcome<T>, Error>,
-    ) -> Option<T> {
-        match self.ok_or_check_error(scope, outcome)? {
-            Outcome::Applied(output) => {
-                self.count(counter);
-                return Some(output);
-            }
-            Outcome::Unknown => self.count("outcome unknown"),
-            Outcome::NotApplied(_) => {}
-        }
-        None
+    /// As `judge_write`, for a call that returns whether it had to change anything.
+    fn judge_write_of_state(&self, scope: &CallScope, result: &Result<bool, Error>) -> Reported {
+        if *result == Ok(false) { Reported::NotApplied(Cause::Declined) } else { self.judge_write(scope, result) }
     }
 
-    /// Counts the outcome of a conditional write. Returns its zxid if it was applied. After a lost
-    /// reply, even an applied write may have no `Stat`, and so no known zxid.
-    fn count_compare_and_set(&self, scope: &CallScope, outcome: Result<Outcome<Option<Stat>>, Error>) -> Option<Zxid> {
-        self.count_if(matches!(outcome, Ok(Outcome::NotApplied(_))), "not set: it was not as expected");
-        let stat_if_known = self.check_and_count_write(scope, "set as expected", outcome)?;
-        stat_if_known.map(|stat| stat.mzxid)
+    /// Counts the outcome of a write: `counter` if it was applied.
+    fn count_write(&self, counter: &'static str, reported: Reported) {
+        self.count_if(reported == Reported::Applied, counter);
+        self.count_if(reported == Reported::Unknown, "outcome unknown");
     }
 }

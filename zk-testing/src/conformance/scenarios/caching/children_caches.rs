@@ -2,17 +2,17 @@
 
 use zk_proto::{
     AuthInfo,
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::ErrorCode,
     recipes::{ChildrenCache, ChildrenView},
     record::Acl,
 };
 
 use super::tree_caches::expect_events;
-use crate::conformance::{SHORT_TIMEOUT, TestContext, wait_until, with_timeout};
+use crate::conformance::{SHORT_TIMEOUT, TestContext, wait_for_snapshot, wait_until, with_timeout};
 
 async fn wait_for_children<const N: usize>(cache: &ChildrenCache, names: [&str; N]) -> ChildrenView {
-    let mut view = cache.snapshot();
+    let mut view = with_timeout(cache.synced()).await.unwrap();
     while view.is_stale() || !view.names().eq(names) {
         view = with_timeout(cache.changed(&view)).await.unwrap();
     }
@@ -38,11 +38,11 @@ pub async fn children_are_followed_with_their_data_and_in_their_order(context: T
     other.delete("/parent/a").await.unwrap();
     expect_events(&mut events, ["-/parent/a"]).await;
 
-    let view = cache.snapshot();
+    let view = cache.snapshot().unwrap();
     assert_eq!(view.names().collect::<Vec<_>>(), ["b"]);
-    assert_eq!(view.get("b").unwrap().data, "2");
-    assert_eq!(cache.get("b").unwrap().stat.version, 0);
-    assert_eq!(cache.get("a"), None);
+    assert_eq!(view.get("b").unwrap().unwrap().data, "2");
+    assert_eq!(cache.get("b").unwrap().unwrap().stat.version, 0);
+    assert_eq!(cache.get("a"), Ok(None));
     assert!(ChildrenCache::new(&client, "/parent/").is_err(), "the path is invalid");
 }
 
@@ -68,7 +68,7 @@ pub async fn a_slow_reader_gets_the_newest_state_of_each_child(context: TestCont
     // Wait until the cache has seen the last update.
     loop {
         let view = wait_for_children(&cache, ["anew"]).await;
-        if view.get("anew").unwrap().data == "100" {
+        if view.get("anew").unwrap().unwrap().data == "100" {
             break;
         }
         with_timeout(cache.changed(&view)).await.unwrap();
@@ -96,7 +96,7 @@ pub async fn children_count_as_settled_after_a_time_without_changes(context: Tes
     assert_eq!(settled.len(), 100);
 }
 
-pub async fn an_unreadable_child_is_left_out_and_does_not_delay_the_others(context: TestContext) {
+pub async fn an_unreadable_child_is_an_error_and_does_not_delay_the_others(context: TestContext) {
     let servers = context.servers();
     let owner = with_timeout(context.builder(&servers).auth(AuthInfo::digest("owner", "")).connect()).await.unwrap();
     let client = context.client().await;
@@ -105,15 +105,16 @@ pub async fn an_unreadable_child_is_left_out_and_does_not_delay_the_others(conte
     owner.create("/parent/open", b"").await.unwrap();
     let cache = ChildrenCache::new(&client, "/parent").unwrap();
 
-    let view = wait_for_children(&cache, ["open"]).await;
-    let errors: Vec<_> = view.errors().collect();
-    assert_eq!(errors, [("/parent/mine", &Error::Server(ErrorCode::NoAuth))]);
+    let view = wait_for_children(&cache, ["mine", "open"]).await;
+    assert_eq!(view.get("mine"), Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
+    assert!(view.get("open").unwrap().is_some());
+
     // An ACL change fires no watch, so the cache must retry the read by itself.
     owner.set_acl("/parent/mine", &Acl::open()).await.unwrap();
-
-    let view = wait_for_children(&cache, ["mine", "open"]).await;
-    assert_eq!(view.get("mine").unwrap().data.as_ref(), &b"secret"[..]);
-    assert_eq!(view.errors().next(), None);
+    let is_readable = |view: &ChildrenView| view.get("mine").is_ok();
+    let view = wait_for_snapshot(view, async |view| cache.changed(view).await.unwrap(), is_readable).await;
+    assert_eq!(view.get("mine").unwrap().unwrap().data.as_ref(), &b"secret"[..]);
+    assert!(view.iter().all(|(_, child)| child.is_ok()));
 }
 
 pub async fn a_cache_can_skip_the_data_of_children(context: TestContext) {
@@ -127,10 +128,10 @@ pub async fn a_cache_can_skip_the_data_of_children(context: TestContext) {
     client.set_data("/parent/a", b"other").await.unwrap();
 
     expect_events(&mut events, ["*/parent/a="]).await;
-    assert_eq!(cache.get("a").unwrap().stat.data_length, 5, "expected the length of `other`");
+    assert_eq!(cache.get("a").unwrap().unwrap().stat.data_length, 5, "expected the length of `other`");
 }
 
-pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestContext) {
+pub async fn a_cache_runs_until_its_events_are_dropped_and_leaves_no_watch(context: TestContext) {
     let client = context.client().await;
     let session = client.session().unwrap();
     client.create("/parent", b"").await.unwrap();
@@ -145,12 +146,13 @@ pub async fn a_dropped_cache_ends_its_events_and_leaves_no_watch(context: TestCo
 
     drop((cache, absent));
 
-    // Nothing updates the cache any more, so its last event is `stale`.
-    expect_events(&mut events, ["stale"]).await;
-    assert_eq!(with_timeout(events.next()).await, None);
+    // The stream keeps its cache running.
+    client.set_data("/parent/a", b"1").await.unwrap();
+    expect_events(&mut events, ["*/parent/a=1"]).await;
+    drop(events);
     wait_until(|| context.watched_paths(session).is_empty()).await;
     // `watched_paths` cannot show a leftover child watch. So make a change that would fire one, and
     // check at least that the client still works and closes.
     client.create("/parent/b", b"").await.unwrap();
-    with_timeout(Client::close(&client)).await;
+    with_timeout(Client::close(&client)).await.unwrap();
 }

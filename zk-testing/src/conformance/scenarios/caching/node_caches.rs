@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use zk_proto::{
     AuthInfo,
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::ErrorCode,
     recipes::{NodeCache, NodeState, NodeView},
     record::Acl,
@@ -32,7 +32,10 @@ pub async fn a_node_is_followed_through_deletions_and_creations(context: TestCon
     let other = context.client().await;
     let cache = NodeCache::new(&client, "/node").unwrap();
     // The first read may or may not have been answered yet.
-    assert!(!cache.current().is_initialized() || cache.current().node == NodeState::Absent);
+    match cache.snapshot() {
+        Ok(view) => assert_eq!(view.node, NodeState::Absent),
+        Err(error) => assert_eq!(*error.kind(), ErrorKind::NotLoaded),
+    }
 
     let mut view = wait_for_fresh_view(&cache).await;
     assert_eq!(view.node, NodeState::Absent);
@@ -65,14 +68,14 @@ pub async fn an_unreadable_node_shows_the_error_until_it_is_readable(context: Te
     owner.create("/mine", b"secret").acl(&Acl::creator_all()).await.unwrap();
     let cache = NodeCache::new(&client, "/mine").unwrap();
 
-    let hidden = with_timeout(cache.when(|view| view.trouble.is_some().then(|| view.clone()))).await.unwrap();
-    let no_auth = Some(Error::Server(ErrorCode::NoAuth));
-    assert_eq!(hidden.node, NodeState::Unknown);
-    assert!(hidden.is_stale);
-    assert_eq!(hidden.trouble, no_auth);
+    let no_auth = Err(ErrorKind::Server(ErrorCode::NoAuth).into());
+    assert_eq!(with_timeout(cache.synced()).await, no_auth);
+    assert_eq!(cache.snapshot(), no_auth);
+
     // An ACL change fires no watch, so the cache must retry the read by itself.
     owner.set_acl("/mine", &Acl::open()).await.unwrap();
 
+    wait_until(|| cache.snapshot().is_ok()).await;
     let view = wait_for_data(&cache, Some("secret")).await;
     assert!(!view.is_stale);
     assert_eq!(view.trouble, None);
@@ -117,9 +120,9 @@ pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestConte
         async move { cache.when(|view| (view.data()? == "never").then_some(())).await }
     });
 
-    with_timeout(Client::close(&client)).await;
+    with_timeout(Client::close(&client)).await.unwrap();
 
-    assert_eq!(with_timeout(waiting).await, Err(Error::Ended { end: End::Closed, sent: Sent::No }));
-    assert_eq!(cache.current().data().unwrap(), "last");
-    assert!(cache.current().is_stale);
+    assert_eq!(with_timeout(waiting).await, Err(ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into()));
+    assert_eq!(cache.snapshot().unwrap().data().unwrap(), "last");
+    assert!(cache.snapshot().unwrap().is_stale);
 }

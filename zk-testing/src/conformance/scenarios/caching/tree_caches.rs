@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
 use zk_proto::{
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::OpCode,
     metrics::Metrics,
     recipes::{CacheEvent, CacheEvents, CacheView, CachedNode, ChildrenCache, TreeCache, TreeCacheBuilder},
@@ -45,7 +45,7 @@ pub(super) async fn expect_events<const N: usize>(events: &mut CacheEvents, expe
 
 /// Waits until the cache shows a view that meets a condition, and is not stale.
 async fn wait_for_view(cache: &TreeCache, is_met: impl Fn(&CacheView) -> bool) -> Arc<CacheView> {
-    let mut view = cache.snapshot();
+    let mut view = with_timeout(cache.synced()).await.unwrap();
     while view.is_stale() || !is_met(&view) {
         view = with_timeout(cache.changed(&view)).await.unwrap();
     }
@@ -76,9 +76,9 @@ pub async fn nodes_are_reported_parents_first_and_deletions_children_first(conte
         expect_events(&mut events, ["*/root/a/b=1"]).await;
         other.create("/root/a/b/c", b"2").await.unwrap();
         expect_events(&mut events, ["+/root/a/b/c=2"]).await;
-        assert_eq!(cache.children("/root"), ["a", "a-b"]);
-        assert!(cache.children("/root/a-b").is_empty());
-        assert_eq!(cache.get("/root/a/b").unwrap().data, "1");
+        assert_eq!(cache.children("/root").unwrap(), ["a", "a-b"]);
+        assert!(cache.children("/root/a-b").unwrap().is_empty());
+        assert_eq!(cache.get("/root/a/b").unwrap().unwrap().data, "1");
         // Deletes the whole tree at once. Each child must be reported before its parent.
         let all = ["/root/a/b/c", "/root/a/b", "/root/a-b", "/root/a", "/root"];
         let deletions = all.map(|path| Op::Delete(zk_proto::request::Delete { path, version: Version::Any }));
@@ -127,10 +127,10 @@ pub async fn a_cache_contains_only_the_selected_nodes(context: TestContext) {
         other.set_data("/root/a", b"").await.unwrap();
         other.create("/root/a/d", b"seen").await.unwrap();
 
-        let view = wait_for_view(&cache, |view| view.get("/root/a/d").is_some()).await;
+        let view = wait_for_view(&cache, |view| view.get("/root/a/d").unwrap().is_some()).await;
 
         assert_eq!(paths(&view), ["/root", "/root/a/b", "/root/a/b/c", "/root/a/d", "/root/closed"]);
-        let seen = view.get("/root/a/d").unwrap();
+        let seen = view.get("/root/a/d").unwrap().unwrap();
         assert_eq!(seen.data.len(), 0, "only the Stat is cached");
         assert_eq!(seen.stat.data_length, 4, "only the Stat is cached");
         // Restore the tree for the next builder.
@@ -187,14 +187,15 @@ pub async fn both_kinds_of_caches_match_the_tree_after_any_edits(context: TestCo
 }
 
 fn matches_model(view: &CacheView, model: &BTreeMap<String, String>) -> bool {
-    let nodes = view.iter().map(|(path, node)| (path.to_owned(), String::from_utf8_lossy(&node.data).into_owned()));
+    let nodes =
+        view.iter().map(|(path, node)| (path.to_owned(), String::from_utf8_lossy(&node.unwrap().data).into_owned()));
     nodes.eq(model.clone())
 }
 
 /// Applies events to `replay` until it equals `view`. Times out if an event that it needs is
 /// missing.
 async fn replay_events_up_to(view: &CacheView, events: &mut CacheEvents, replay: &mut ReplayedTree) {
-    while !replay.iter().map(|(path, node)| (&**path, node)).eq(view.iter()) {
+    while !replay.iter().map(|(path, node)| (&**path, Ok(node))).eq(view.iter()) {
         apply_event(replay, with_timeout(events.next()).await.unwrap());
     }
 }
@@ -219,7 +220,7 @@ async fn edit_random_node(client: &Client, rng: &mut Rng, model: &mut BTreeMap<S
         Ok(Edit::Written) => _ = model.insert(path, data),
         Ok(Edit::Deleted) => _ = model.remove(&path),
         // A random edit is often impossible, for example because the parent is missing.
-        Err(Error::Server(_)) => {}
+        Err(error) if matches!(error.kind(), ErrorKind::Server(_)) => {}
         Err(error) => panic!("{error}"),
     }
 }
@@ -251,7 +252,7 @@ pub async fn dropped_caches_leave_no_watch(context: TestContext) {
     drop(caches);
 
     wait_until(|| context.watched_paths(session).is_empty()).await;
-    with_timeout(Client::close(&client)).await;
+    with_timeout(Client::close(&client)).await.unwrap();
 }
 
 pub async fn a_tree_is_followed_on_a_server_without_persistent_watches(context: TestContext) {
@@ -308,11 +309,11 @@ pub async fn a_new_child_among_thousands_costs_one_read(context: TestContext) {
         let before = client.metrics();
 
         client.create(&format!("{parent}/new"), b"1").await.unwrap();
-        let mut view = children.snapshot();
-        while view.get("new").is_none() {
+        let mut view = children.snapshot().unwrap();
+        while view.get("new").unwrap().is_none() {
             view = with_timeout(children.changed(&view)).await.unwrap();
         }
-        let mut tree_view = tree.snapshot();
+        let mut tree_view = tree.snapshot().unwrap();
         // The tree also contains the parent and the new child.
         while tree_view.len() < count + 2 {
             tree_view = with_timeout(tree.changed(&tree_view)).await.unwrap();

@@ -2,7 +2,7 @@
 
 use zk_proto::{
     acl::Perms,
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::{ErrorCode, OpCode},
     recipes::{BulkWrites, TreeWalk, WalkedNode, ensure_path},
     record::Acl,
@@ -108,17 +108,17 @@ pub async fn a_node_that_cannot_be_read_does_not_end_the_walk(context: TestConte
         let unreadable: Vec<_> = walked.iter().filter(|node| node.node.is_err()).collect();
         assert_eq!(&*unreadable[0].path, "/tree/a");
         assert_eq!(unreadable.len(), 1);
-        assert_eq!(unreadable[0].node, Err(Error::Server(ErrorCode::NoAuth)));
+        assert_eq!(unreadable[0].node, Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
         // The root and its four children.
         assert_eq!(walked.len(), 5, "the nodes below /tree/a should be left out");
     }
     let walked = collect(TreeWalk::new(&client, "/tree/a").unwrap()).await;
-    assert_eq!(walked[0].node, Err(Error::Server(ErrorCode::NoAuth)), "the root of the walk is unreadable");
+    assert_eq!(walked[0].node, Err(ErrorKind::Server(ErrorCode::NoAuth).into()), "the root of the walk is unreadable");
 }
 
 pub async fn a_walk_from_a_missing_node_is_an_error(context: TestContext) {
     let client = context.client().await;
-    let missing = Some(Err(Error::Server(ErrorCode::NoNode)));
+    let missing = Some(Err(ErrorKind::Server(ErrorCode::NoNode).into()));
     let mut walk = TreeWalk::new(&client, "/missing").unwrap();
     assert_eq!(with_timeout(walk.next()).await, missing);
     assert_eq!(with_timeout(walk.next()).await, None);
@@ -126,9 +126,9 @@ pub async fn a_walk_from_a_missing_node_is_an_error(context: TestContext) {
     let mut walk = TreeWalk::new(&client, "/missing").unwrap().paths_only().max_depth(0);
     assert_eq!(
         with_timeout(walk.next()).await.map(|walked| walked.map(|_| ())),
-        Some(Err(Error::Server(ErrorCode::NoNode)))
+        Some(Err(ErrorKind::Server(ErrorCode::NoNode).into()))
     );
-    assert!(matches!(TreeWalk::new(&client, "missing"), Err(Error::Invalid(_))));
+    assert!(matches!(TreeWalk::new(&client, "missing").unwrap_err().kind(), ErrorKind::Invalid(_)));
 }
 
 /// Creates `nodes` nodes below `/wide`, with `children` children each, all with 4 bytes of data.

@@ -27,7 +27,7 @@ pub async fn a_name_works_if_one_of_its_addresses_does(context: TestContext) {
     assert_eq!(server.to_string(), NAME);
     // `attempt` counts from 0, and one attempt can try several addresses of a name.
     assert_eq!(server.attempt, 0, "the next address is tried at once");
-    with_timeout(client.close()).await;
+    with_timeout(client.close()).await.unwrap();
 }
 
 pub async fn clients_spread_over_the_addresses_of_a_name(context: TestContext) {
@@ -53,7 +53,7 @@ pub async fn an_unreachable_address_is_skipped_quickly(context: TestContext) {
         with_timeout(client.connected()).await.unwrap();
 
         assert_eq!(client.server().unwrap().attempt, 0, "the next address is tried in parallel");
-        with_timeout(client.close()).await;
+        with_timeout(client.close()).await.unwrap();
     }
 }
 
@@ -68,6 +68,6 @@ pub async fn an_address_that_did_not_answer_is_not_tried_first_again(context: Te
 
         // Attempts count from 0, so at most one attempt went to the silent address.
         assert!(client.server().unwrap().attempt <= 1);
-        with_timeout(client.close()).await;
+        with_timeout(client.close()).await.unwrap();
     }
 }

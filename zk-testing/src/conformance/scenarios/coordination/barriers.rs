@@ -64,7 +64,7 @@ pub async fn an_ephemeral_barrier_ends_with_its_owners_session(context: TestCont
     assert!(with_timeout(barrier.is_set()).await.unwrap());
 
     let waiting = context.spawn(async move { barrier.wait().await.unwrap() });
-    with_timeout(owner.close()).await;
+    with_timeout(owner.close()).await.unwrap();
     with_timeout(waiting).await;
 }
 

@@ -4,14 +4,14 @@
 //! numbers" means that this counter has reached `i32::MAX`.
 
 use zk_proto::{
-    client::Client,
+    client::{Client, ErrorKind},
     code::ErrorCode,
-    recipes::{Lock, LockGuard, LockLayout, Put, Queue, QueueLayout, RwLock, ensure_path},
+    recipes::{Lock, LockGuard, LockLayout, Queue, QueueLayout, RwLock, ensure_path},
 };
 
 use crate::{
     TestServer,
-    conformance::{Spawned, TestContext, error_code, wait_for_count, with_timeout},
+    conformance::{Spawned, TestContext, assert_not_applied, wait_for_count, with_timeout},
 };
 
 async fn create_with_numbers_left(server: &TestServer, client: &Client, path: &str, left: i32) {
@@ -140,10 +140,10 @@ pub async fn only_a_queue_with_its_own_names_works_without_numbers(context: Test
     let queue = Queue::new(&client, "/ceiling").unwrap();
     let simple = queue.clone().layout(QueueLayout::Simple);
 
-    assert_eq!(simple.put(b"first").await.unwrap(), Put::Done);
-    assert_eq!(error_code(simple.put(b"second").await), ErrorCode::NodeExists);
+    simple.put(b"first").await.unwrap();
+    assert_not_applied(simple.put(b"second").await, ErrorKind::Server(ErrorCode::NodeExists));
     for _ in 0..2 {
-        assert_eq!(queue.put(b"ours").await.unwrap(), Put::Done);
+        queue.put(b"ours").await.unwrap();
     }
 
     assert_eq!(simple.take().await.unwrap().into_item().data(), "first");

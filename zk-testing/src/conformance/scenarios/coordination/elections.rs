@@ -12,17 +12,17 @@ use std::{
 
 use zk_proto::{
     acl::Perms,
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::ErrorCode,
     recipes::{
-        Candidate, EpochError, LeadOutcome, LeaderLatch, LeaderObserver, Leadership, LeadershipLoss, Lock, Observation,
-        Observed, Term,
+        Candidate, LeadOutcome, LeaderLatch, LeaderObserver, Leadership, LeadershipLoss, Lock, Observation, Observed,
+        Term,
     },
     record::Acl,
 };
 
 use crate::conformance::{
-    TestContext, error_code, poll_once, poll_until, wait_for_count, wait_for_snapshot, with_timeout,
+    TestContext, assert_not_a_value, error_code, poll_once, poll_until, wait_for_count, wait_for_snapshot, with_timeout,
 };
 
 fn campaign(client: &Client, path: &str, id: &str) -> Candidate {
@@ -30,7 +30,7 @@ fn campaign(client: &Client, path: &str, id: &str) -> Candidate {
 }
 
 async fn wait_for_term(candidate: &Candidate) -> Term {
-    with_timeout(candidate.gained()).await.unwrap()
+    with_timeout(candidate.gained()).await.unwrap().clone()
 }
 
 /// Waits until there are this many candidates, and returns their ids.
@@ -45,7 +45,8 @@ async fn wait_until_observed(observation: &Observation, is_met: impl Fn(&Observe
 }
 
 async fn wait_for_leader(observation: &Observation, id: &str) {
-    wait_until_observed(observation, |observed| observed.leader().is_some_and(|leader| leader.id() == id)).await;
+    wait_until_observed(observation, |observed| matches!(observed.leader(), Ok(Some(leader)) if leader.id() == id))
+        .await;
 }
 
 pub async fn candidates_lead_in_order_of_arrival(context: TestContext) {
@@ -98,7 +99,7 @@ pub async fn a_candidate_can_enter_and_withdraw_before_it_is_connected(context: 
     line.sever();
     let client = context.builder(&line.through).connect_lazy();
     // A relative path is rejected even without a connection.
-    assert!(matches!(LeaderLatch::new(&client, "elections"), Err(Error::Invalid(_))));
+    assert!(matches!(LeaderLatch::new(&client, "elections").unwrap_err().kind(), ErrorKind::Invalid(_)));
     let withdrawn = campaign(&client, "/elections/early", "withdrawn");
     let candidate = campaign(&client, "/elections/early", "a");
     let observation = LeaderObserver::new(&client, "/elections/early").unwrap().observe();
@@ -121,7 +122,7 @@ pub async fn a_candidate_without_permission_is_refused_and_enters_when_it_has_it
     let candidate = campaign(&client, "/closed", "a");
 
     let refused = with_timeout(candidate.changed(&Leadership::Standing)).await;
-    assert_eq!(refused, Leadership::Refused(Error::Server(ErrorCode::NoAuth)));
+    assert_eq!(refused, Leadership::Refused(ErrorKind::Server(ErrorCode::NoAuth).into()));
     assert_eq!(error_code(candidate.gained().await), ErrorCode::NoAuth);
     assert_eq!(error_code(candidate.lead(|_| async {}).await), ErrorCode::NoAuth);
     client.set_acl("/closed", &Acl::open()).await.unwrap();
@@ -205,7 +206,7 @@ pub async fn observers_see_the_leader_and_its_data(context: TestContext) {
     let first = campaign(&one, "/elections/seen", "a");
     let term = wait_for_term(&first).await;
     wait_for_leader(&observation, "a").await;
-    let leader = observation.leader().unwrap();
+    let leader = observation.leader().unwrap().unwrap();
     assert_eq!(leader.path.as_str(), term.path());
     assert_eq!(leader.token, term.fencing_token());
 
@@ -266,7 +267,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     let late = with_timeout(candidate.epoch(&ended, "/epochs/one")).await;
     assert_eq!(late, Ok(3), "a term that has ended keeps its epoch");
     let refused = with_timeout(candidate.epoch(&ended, "/epochs/two")).await.unwrap_err();
-    assert!(matches!(&refused, EpochError::Client(error) if error.code() == Some(ErrorCode::NoNode)), "{refused}");
+    assert!(refused.code() == Some(ErrorCode::NoNode) && refused.is_certainly_not_applied(), "{refused}");
     // The counter node contains "<epoch> <fencing token>".
     let data = client.get_data("/epochs/one").await.unwrap().0;
     assert!(data.starts_with(b"3 "), "{data:?}");
@@ -275,7 +276,8 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
     // Counters that another program wrote: text is refused, and a plain number is continued.
     client.create("/epochs/words", b"one").await.unwrap();
     let foreign = with_timeout(candidate.epoch(&term, "/epochs/words")).await;
-    assert_eq!(foreign, Err(EpochError::Foreign { path: "/epochs/words".into() }));
+    assert_eq!(foreign.as_ref().unwrap_err().path(), Some("/epochs/words"));
+    assert_not_a_value(foreign, "contains no epoch");
     client.create("/epochs/plain", b"41").await.unwrap();
     assert_eq!(with_timeout(candidate.epoch(&term, "/epochs/plain")).await, Ok(42));
 }
@@ -292,11 +294,11 @@ pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     let term = wait_for_term(&candidate).await;
     wait_for_leader(&observation, "a").await;
 
-    with_timeout(client.close()).await;
+    with_timeout(client.close()).await.unwrap();
 
     assert_eq!(candidate.leadership(), Leadership::Over);
     assert_eq!(with_timeout(candidate.lost(&term)).await, LeadershipLoss::SessionOver);
-    assert!(matches!(candidate.gained().await, Err(Error::Ended { .. })));
+    assert!(matches!(candidate.gained().await.unwrap_err().kind(), ErrorKind::Ended { .. }));
     assert_eq!(observation.now(), Observed::Over);
     with_timeout(guard.lost()).await;
     let latch = LeaderLatch::new(&witness, "/elections/closing").unwrap();

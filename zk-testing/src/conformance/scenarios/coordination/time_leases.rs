@@ -10,11 +10,11 @@ use std::{
 };
 
 use zk_proto::{
-    client::Client,
-    recipes::{Leased, MultiTimeLease, TimeLease},
+    client::{Client, Error, ErrorKind},
+    recipes::{MultiTimeLease, TimeLease},
 };
 
-use crate::conformance::{TestContext, assert_persistent, losing_replies, with_timeout};
+use crate::conformance::{TestContext, assert_not_a_value, assert_persistent, losing_replies, with_timeout};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -43,13 +43,14 @@ fn at_hour(hour: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000) + HOUR * u32::try_from(hour).unwrap()
 }
 
-fn obtained_until(hour: u64) -> Leased {
-    Leased::Obtained { until: at_hour(hour) }
-}
-
-/// The result for a caller that is refused, because `holder` has the lease until `hour`.
-fn held_by_until(holder: &str, hour: u64) -> Leased {
-    Leased::Held { holder: holder.into(), until: at_hour(hour) }
+/// Asserts that a caller was refused, because `expected_holder` has the lease until `hour`.
+#[track_caller]
+fn assert_held(result: Result<SystemTime, Error>, expected_holder: &str, hour: u64) {
+    let error = result.unwrap_err();
+    let ErrorKind::NotAcquired { holder, until, .. } = error.kind() else { panic!("{error}") };
+    assert_eq!(holder.as_deref(), Some(expected_holder));
+    assert_eq!(*until, Some(at_hour(hour)));
+    assert!(error.is_certainly_not_applied());
 }
 
 pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestContext) {
@@ -57,26 +58,26 @@ pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestC
     let clock = Clock::default();
     let ours = clock.lease(&client, "us");
     let theirs = clock.lease(&client, "them");
-    assert_eq!(with_timeout(ours.try_obtain(2 * HOUR)).await.unwrap(), obtained_until(2));
+    assert_eq!(with_timeout(ours.obtain_now(2 * HOUR)).await.unwrap(), at_hour(2));
     clock.advance_hours(1);
-    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), held_by_until("us", 2));
+    assert_held(with_timeout(theirs.obtain_now(HOUR)).await, "us", 2);
 
     // Hour 2 is the exact expiry time, at which the lease already counts as free.
     clock.advance_hours(1);
-    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), obtained_until(3));
-    assert_eq!(with_timeout(ours.try_obtain(HOUR)).await.unwrap(), held_by_until("them", 3));
+    assert_eq!(with_timeout(theirs.obtain_now(HOUR)).await.unwrap(), at_hour(3));
+    assert_held(with_timeout(ours.obtain_now(HOUR)).await, "them", 3);
 }
 
 pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestContext) {
     let client = context.client().await;
     let clock = Clock::default();
-    assert_eq!(with_timeout(clock.lease(&client, "host-7").try_obtain(HOUR)).await.unwrap(), obtained_until(1));
+    assert_eq!(with_timeout(clock.lease(&client, "host-7").obtain_now(HOUR)).await.unwrap(), at_hour(1));
 
     let (data, _) = client.get_data("/leases/job/lease_holder").await.unwrap();
     let expected = br#"{"version": 1, "holder": "host-7", "end": "2001-09-09T02:46:40"}"#;
     assert_eq!(data, expected.as_slice());
     assert_persistent(&context, &client, &["/leases/job/lease_holder"]).await;
-    // `try_obtain` takes a lock below the same parent. That lock's node must be gone again.
+    // `obtain_now` takes a lock below the same parent. That lock's node must be gone again.
     let children = client.get_children("/leases/job").await.unwrap().0;
     assert_eq!(children.iter().collect::<Vec<_>>(), ["lease_holder"], "the lock is released");
 }
@@ -84,11 +85,11 @@ pub async fn a_lease_has_kazoos_format_and_leaves_no_other_node(context: TestCon
 pub async fn a_lease_that_cannot_be_decoded_is_left_alone(context: TestContext) {
     let client = context.client().await;
     let clock = Clock::default();
-    assert_eq!(with_timeout(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), obtained_until(1));
+    assert_eq!(with_timeout(clock.lease(&client, "us").obtain_now(HOUR)).await.unwrap(), at_hour(1));
     let newer_format = br#"{"version": 2, "holders": ["us"]}"#.as_slice();
     for data in [newer_format, b"", b"us"] {
         client.set_data("/leases/job/lease_holder", data).await.unwrap();
-        assert_eq!(with_timeout(clock.lease(&client, "us").try_obtain(HOUR)).await.unwrap(), Leased::Unreadable);
+        assert_not_a_value(with_timeout(clock.lease(&client, "us").obtain_now(HOUR)).await, "is not a lease");
         assert_eq!(client.get_data("/leases/job/lease_holder").await.unwrap().0, data);
     }
 }
@@ -99,12 +100,12 @@ pub async fn a_lease_is_given_up_by_its_holder_only(context: TestContext) {
     let ours = clock.lease(&client, "us");
     let theirs = clock.lease(&client, "them");
     assert!(!with_timeout(ours.give_up()).await.unwrap());
-    assert_eq!(with_timeout(ours.try_obtain(HOUR)).await.unwrap(), obtained_until(1));
+    assert_eq!(with_timeout(ours.obtain_now(HOUR)).await.unwrap(), at_hour(1));
 
     assert!(!with_timeout(theirs.give_up()).await.unwrap());
-    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), held_by_until("us", 1));
+    assert_held(with_timeout(theirs.obtain_now(HOUR)).await, "us", 1);
     assert!(with_timeout(ours.give_up()).await.unwrap());
-    assert_eq!(with_timeout(theirs.try_obtain(HOUR)).await.unwrap(), obtained_until(1));
+    assert_eq!(with_timeout(theirs.obtain_now(HOUR)).await.unwrap(), at_hour(1));
 }
 
 pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: TestContext) {
@@ -131,7 +132,7 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
 pub async fn whichever_reply_is_lost_a_lease_is_obtained(context: TestContext) {
     losing_replies(&context, async |client, path, _| {
         let lease = TimeLease::new(&client, &format!("{path}/lease"), "us", || at_hour(0)).unwrap();
-        assert_eq!(with_timeout(lease.try_obtain(HOUR)).await.unwrap(), obtained_until(1));
+        assert_eq!(with_timeout(lease.obtain_now(HOUR)).await.unwrap(), at_hour(1));
         assert!(with_timeout(lease.give_up()).await.unwrap());
     })
     .await;

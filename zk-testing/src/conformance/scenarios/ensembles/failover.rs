@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use crate::ensemble::{Builder, Ensemble};
 use zk_proto::{
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::AddWatchMode::PersistentRecursive,
     session::{State, WatchedEventKind::NodeCreated, WatchedEventKind::NodeDataChanged, WatchedEventKind::NodeDeleted},
 };
 
 use crate::conformance::{
-    EVENT_TIMEOUT, Spawned, TestContext, is_connected, is_suspended, next_event, wait_for_resume, wait_for_state,
-    with_timeout,
+    EVENT_TIMEOUT, Spawned, TestContext, assert_resync, is_connected, is_suspended, next_event, wait_for_resume,
+    wait_for_state, with_timeout,
 };
 
 fn serving_member(client: &Client, ensemble: &Ensemble) -> usize {
@@ -28,7 +28,7 @@ async fn connect_to_a_follower(context: &TestContext, ensemble: &Ensemble, timeo
         if serving_member(&client, ensemble) != leader {
             return client;
         }
-        with_timeout(client.close()).await;
+        with_timeout(client.close()).await.unwrap();
     }
 }
 
@@ -44,10 +44,10 @@ fn spawn_writer(context: &TestContext, client: &Client) -> Spawned<Writes> {
     context.spawn(async move {
         let mut confirmed_paths = Vec::new();
         let mut lost = 0;
-        while client.exists("/end").resend().await.unwrap().is_none() {
+        while client.exists("/end").await.unwrap().is_none() {
             match client.create("/list/n-", b"").sequential().await {
                 Ok((path, _)) => confirmed_paths.push(path),
-                Err(Error::Lost) => lost += 1,
+                Err(error) if *error.kind() == ErrorKind::Lost => lost += 1,
                 Err(error) => panic!("{error}"),
             }
         }
@@ -63,8 +63,8 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     client.create("/list", b"").await.unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
     client.create("/node", b"").await.unwrap();
-    let (_, _, mut data_watcher) = client.get_data("/node").watch().await.unwrap();
-    let (_, mut exists_watcher) = client.exists("/absent").watch().await.unwrap();
+    let (_, _, data_watcher) = client.get_data("/node").watch().await.unwrap();
+    let (_, exists_watcher) = client.exists("/absent").watch().await.unwrap();
     let mut recursive_watcher = client.add_watch("/node", PersistentRecursive).await.unwrap();
     let writer = spawn_writer(&context, &client);
     let mut states = client.states();
@@ -90,10 +90,16 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     assert!(other.exists("/own").await.unwrap().is_some());
     other.set_data("/node", b"").await.unwrap();
     other.create("/absent", b"").await.unwrap();
-    assert_eq!(next_event(&mut data_watcher).await, (NodeDataChanged, "/node".to_string()));
-    assert_eq!(next_event(&mut exists_watcher).await, (NodeCreated, "/absent".to_string()));
-    // Skips the `Resync` events that the reconnects have caused.
-    while next_event(&mut recursive_watcher).await != (NodeDataChanged, "/node".to_string()) {}
+    assert_eq!(next_event(data_watcher.changed()).await, (NodeDataChanged, "/node".to_string()));
+    assert_eq!(next_event(exists_watcher.changed()).await, (NodeCreated, "/absent".to_string()));
+    // Skips the `Resync` errors that the reconnects have caused.
+    let event = loop {
+        match with_timeout(recursive_watcher.recv()).await {
+            Ok(event) => break event,
+            gap @ Err(_) => assert_resync(gap, "/node"),
+        }
+    };
+    assert_eq!((event.kind, &*event.path), (NodeDataChanged, "/node"));
 
     // Stops the writer. Every confirmed create must exist, and each lost one may.
     other.create("/end", b"").await.unwrap();
@@ -101,7 +107,7 @@ pub async fn a_session_moves_on_when_its_server_dies_and_again_when_the_leader_d
     let names = client.get_children("/list").await.unwrap().0;
     assert!(confirmed_paths.iter().all(|path| names.contains(path.strip_prefix("/list/").unwrap())));
     assert!((confirmed_paths.len()..=confirmed_paths.len() + lost).contains(&names.len()));
-    with_timeout(client.close()).await;
+    with_timeout(client.close()).await.unwrap();
     other.quorum_sync().await.unwrap();
     assert_eq!(other.exists("/own").await.unwrap(), None);
 }
@@ -112,7 +118,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     let follower = serving_member(&client, &ensemble);
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut exists_watcher) = client.exists("/absent").watch().await.unwrap();
+    let (_, exists_watcher) = client.exists("/absent").watch().await.unwrap();
     let mut states = client.states();
 
     ensemble.server(follower).pause().unwrap();
@@ -124,7 +130,7 @@ pub async fn a_paused_follower_is_left_for_another(context: TestContext) {
     assert_ne!(serving_member(&client, &ensemble), follower);
     assert_eq!(client.session(), session);
     client.create("/absent", b"").await.unwrap();
-    assert_eq!(next_event(&mut exists_watcher).await, (NodeCreated, "/absent".to_string()));
+    assert_eq!(next_event(exists_watcher.changed()).await, (NodeCreated, "/absent".to_string()));
     ensemble.server(follower).resume().unwrap();
 }
 
@@ -136,7 +142,7 @@ pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeo
     let client = with_timeout(builder.connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
+    let (_, watcher) = client.exists("/own").watch().await.unwrap();
     let mut states = client.states();
 
     for server in ensemble.servers() {
@@ -154,7 +160,7 @@ pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeo
     assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
     with_timeout(queued).await.unwrap();
     assert_eq!(client.session(), session);
-    assert_eq!(next_event(&mut watcher).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(next_event(watcher.changed()).await, (NodeDeleted, "/own".to_string()));
 }
 
 pub async fn members_without_a_quorum_accept_no_client_and_nothing_is_lost(context: TestContext) {

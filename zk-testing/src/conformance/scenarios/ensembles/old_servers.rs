@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use zk_proto::{
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::{AddWatchMode, CreateMode, ErrorCode, OpCode},
     recipes::TreeCache,
     request::{Create2, Op, ReadResult},
@@ -60,7 +60,7 @@ async fn check_detection(context: &TestContext, servers: &str, refuses: bool, re
         }
 
         assert!(poll_once(states.next()).is_pending(), "a needless disconnect");
-        with_timeout(client.close()).await;
+        with_timeout(client.close()).await.unwrap();
     }
 }
 
@@ -104,18 +104,18 @@ pub async fn a_tree_is_followed_though_events_do_not_name_the_node(context: Test
     assert_eq!(view.len(), 2);
 
     client.delete("/a/b").await.unwrap();
-    while view.get("/a/b").is_some() {
+    while view.get("/a/b").unwrap().is_some() {
         view = with_timeout(cache.changed(&view)).await.unwrap();
     }
     client.create("/a/c", b"").await.unwrap();
-    while view.get("/a/c").is_none() {
-        assert!(view.get("/a").is_some(), "the cache lost /a, although only /a/b was deleted");
+    while view.get("/a/c").unwrap().is_none() {
+        assert!(view.get("/a").unwrap().is_some(), "the cache lost /a, although only /a/b was deleted");
         view = with_timeout(cache.changed(&view)).await.unwrap();
     }
 
     // The client itself refuses a recursive watch on this server.
     let refused = client.add_watch("/a", AddWatchMode::PersistentRecursive).await;
-    assert_eq!(refused.err(), Some(Error::Server(ErrorCode::Unimplemented)));
+    assert_eq!(refused.err(), Some(ErrorKind::Server(ErrorCode::Unimplemented).into()));
 }
 
 /// Keeper announces optional operations in feature flags, which the client queries by itself. This
@@ -128,13 +128,16 @@ pub async fn containers_and_nodes_with_ttl_are_created_if_the_server_announces_t
     client.create("/ttl", b"").ttl(Duration::from_secs(60)).await.unwrap();
 
     let below = client.create("/ttl/below", b"").await;
-    assert_eq!(below.err(), Some(Error::Server(ErrorCode::BadArguments)), "Keeper's TTL nodes cannot have children");
+    assert_eq!(
+        below.err(),
+        Some(ErrorKind::Server(ErrorCode::BadArguments).into()),
+        "Keeper's TTL nodes cannot have children"
+    );
 }
 
 /// In a `multiRead`, Keeper reports a failed read in the entry's header alone, without ZooKeeper's
 /// error record. The client must decode both that entry and the next one.
 pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) {
-    const NO_NODE: Error = Error::Server(ErrorCode::NoNode);
     let server = start_keeper();
     let client = context.connect(&server.connect_string()).await;
     // The reads need only some node with data. Its mode does not matter to them.
@@ -148,7 +151,7 @@ pub async fn a_missing_node_among_other_reads_is_an_error(context: TestContext) 
         let missing = client.get_data("/missing").send();
         let present = client.get_data("/a").send();
 
-        assert_eq!(missing.await.err(), Some(NO_NODE));
+        assert_eq!(missing.await.err(), Some(ErrorKind::Server(ErrorCode::NoNode).into()));
         assert_eq!(present.await.unwrap().0, "hello");
     }
 

@@ -1,12 +1,9 @@
 //! Conformance scenarios for a single server that restarts or pauses.
 
-use zk_proto::session::{
-    DisconnectReason, State,
-    WatchedEventKind::{NodeCreated, Resync},
-};
+use zk_proto::session::{DisconnectReason, State, WatchedEventKind::NodeCreated};
 
 use crate::conformance::{
-    SILENCE_SESSION_TIMEOUT, TestContext, events_so_far, is_connected, is_suspended, next_event,
+    SILENCE_SESSION_TIMEOUT, TestContext, assert_resync, event_so_far, is_connected, is_suspended,
     scenarios::reconnect::Watches, wait_for_state, wait_until, with_timeout,
 };
 
@@ -34,8 +31,8 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
     assert_eq!(client.exists("/own").await.unwrap(), Some(stat));
     assert_eq!(client.get_ephemerals("/").await.unwrap(), ["/own"]);
     // `Resync` tells a persistent watcher that it may have missed events while disconnected.
-    assert_eq!(next_event(&mut watches.persistent).await, (Resync, "/kept".to_string()));
-    assert_eq!(next_event(&mut watches.recursive).await, (Resync, "/tree".to_string()));
+    assert_resync(with_timeout(watches.persistent.recv()).await, "/kept");
+    assert_resync(with_timeout(watches.recursive.recv()).await, "/tree");
     let other = context.connect(&server.connect_string()).await;
     watches.assert_all_fire(&other).await;
 }
@@ -77,7 +74,7 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
         let paths = (start..start + 10_000).map(long_path);
         let pending: Vec<_> = paths.map(|path| client.exists(&path).watch().send()).collect();
         for pending in pending {
-            watchers.push(with_timeout(pending).await.unwrap().1);
+            watchers.push(Some(with_timeout(pending).await.unwrap().1.changed()));
         }
     }
     let has_all_watches = || server.monitored("zk_watch_count") == WATCH_COUNT as i64;
@@ -97,10 +94,10 @@ pub async fn a_hundred_thousand_watches_survive_a_restart(context: TestContext) 
     for number in fired {
         let path = long_path(number);
         client.create(&path, b"").await.unwrap();
-        assert_eq!(events_so_far(&mut watchers[number]), [(NodeCreated, path)]);
+        assert_eq!(event_so_far(watchers[number].take().unwrap()), Some((NodeCreated, path)));
     }
     assert_eq!(
-        watchers.iter_mut().map(|watcher| events_so_far(watcher).len()).sum::<usize>(),
+        watchers.iter_mut().flatten().filter_map(event_so_far).count(),
         0,
         "a watch fired although its node was not created"
     );

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use zk_proto::{
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::ErrorCode,
     session::{State, WatchedEventKind::NodeDataChanged},
 };
 
 use crate::{
     conformance::{
-        EVENT_TIMEOUT, SHORT_TIMEOUT, TestContext, error_code, events_so_far, is_connected, is_suspended, next_event,
+        EVENT_TIMEOUT, SHORT_TIMEOUT, TestContext, error_code, event_so_far, is_connected, is_suspended, next_event,
         wait_for_resume, wait_for_state, with_timeout,
     },
     ensemble::{Builder, Ensemble, Mode},
@@ -38,7 +38,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     let servers = ensemble.connect_string();
     let reader = with_timeout(context.builder(&servers).read_only().connect()).await.unwrap();
     assert!(matches!(reader.state(), State::Connected { read_only: true, .. }), "{:?}", reader.state());
-    let (data, stat, mut watcher) = reader.get_data("/node").watch().await.unwrap();
+    let (data, stat, watcher) = reader.get_data("/node").watch().await.unwrap();
     assert_eq!(data, "data");
     assert_eq!(reader.get_children("/").await.unwrap().0.to_sorted(), ["node", "zookeeper"]);
     let error = reader.set_data("/node", b"").await.unwrap_err();
@@ -54,7 +54,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     // A client without `read_only` cannot connect, so its requests stay queued.
     let writer_builder = context.builder(&servers).connect_timeout(Duration::from_millis(500));
     let error = with_timeout(writer_builder.connect()).await.unwrap_err();
-    assert!(matches!(error, Error::Connect(_)), "{error:?}");
+    assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error:?}");
     let lazy_writer = context.builder(&servers).connect_lazy();
     let queued = lazy_writer.create("/new", b"").send();
 
@@ -64,7 +64,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     wait_for_state(&mut states, |state| matches!(state, State::Connected { read_only: false, .. })).await;
     with_timeout(queued).await.unwrap();
     with_timeout(reader.set_data("/node", b"writable")).await.unwrap();
-    assert_eq!(next_event(&mut watcher).await, (NodeDataChanged, "/node".to_string()));
+    assert_eq!(next_event(watcher.changed()).await, (NodeDataChanged, "/node".to_string()));
 }
 
 /// A read-only server may refuse a write before it answers earlier reads. The client must accept
@@ -92,7 +92,7 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     let client = with_timeout(builder.connect()).await.unwrap();
     let session = client.session();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut watcher) = client.exists("/own").watch().await.unwrap();
+    let (_, watcher) = client.exists("/own").watch().await.unwrap();
     let mut states = client.states();
 
     // Without local sessions, a read-only server refuses every session, as the failed `connect`
@@ -100,7 +100,7 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
     kill_all_but_one(&ensemble);
     let second_builder = context.builder(&ensemble.server(SURVIVOR).connect_string()).read_only();
     let error = with_timeout(second_builder.connect_timeout(SHORT_TIMEOUT).connect()).await.unwrap_err();
-    let Error::Connect(failure) = &error else { panic!("{error:?}") };
+    let ErrorKind::Connect(failure) = error.kind() else { panic!("{error:?}") };
     let (_server, cause) = &failure.servers[0];
     let cause = cause.as_deref().unwrap_or_default();
     assert!(cause.contains("read-only"), "{error}");
@@ -109,7 +109,7 @@ pub async fn a_session_of_the_quorum_is_kept_while_readers_are_served_elsewhere(
 
     assert_eq!(client.session(), session);
     assert!(client.exists("/own").await.unwrap().is_some());
-    assert_eq!(events_so_far(&mut watcher), []);
+    assert_eq!(event_so_far(watcher.changed()), None);
 }
 
 /// A client on a read-only server moves to a writable one, once the other members form a quorum.

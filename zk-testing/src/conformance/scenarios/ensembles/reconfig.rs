@@ -13,7 +13,7 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        TestContext, error_code, events_so_far, next_event, poll_until, servers::own_server::SUPER_DIGEST,
+        TestContext, error_code, event_so_far, next_event, poll_until, servers::own_server::SUPER_DIGEST,
         wait_for_resume, wait_until, with_timeout,
     },
     ensemble::{Builder, Ensemble},
@@ -28,13 +28,14 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     let ensemble = start_reconfigurable_ensemble(Builder::new());
     // The chroot must not affect the path of the configuration node.
     let client = context.connect(&format!("{}/below", ensemble.connect_string())).await;
-    let (config, stat, mut watcher) = client.get_config().watch().await.unwrap();
+    let (config, stat, watcher) = client.get_config().watch().await.unwrap();
+    let mut config_event = watcher.changed();
     let config = String::from_utf8(config.to_vec()).unwrap();
     assert_eq!(config.lines().filter(|line| line.starts_with("server.")).count(), 3, "{config}");
     assert_eq!(stat.data_length as usize, config.len());
     // This client has not yet authenticated as `super`, so it cannot change anything.
     assert_eq!(error_code(client.reconfig().leaving("3").await), ErrorCode::NoAuth);
-    assert_eq!(events_so_far(&mut watcher), []);
+    assert_eq!(event_so_far(&mut config_event), None);
 
     let leaving = follower_not_serving(&ensemble, &client);
     with_timeout(client.add_auth(AuthInfo::digest("super", "test"))).await.unwrap();
@@ -47,7 +48,7 @@ pub async fn a_removed_member_disappears_from_the_configuration(context: TestCon
     let leaving_id = server_id(leaving);
     let (changed, _) = with_timeout(client.reconfig().leaving(&leaving_id)).await.unwrap();
 
-    assert_eq!(next_event(&mut watcher).await, (NodeDataChanged, CONFIG_NODE.to_string()));
+    assert_eq!(next_event(config_event).await, (NodeDataChanged, CONFIG_NODE.to_string()));
     let changed = String::from_utf8(changed.to_vec()).unwrap();
     assert!(!changed.contains(&format!("server.{leaving_id}=")), "{changed}");
     assert_eq!(changed.lines().filter(|line| line.starts_with("server.")).count(), 2, "{changed}");
@@ -82,7 +83,7 @@ pub async fn a_local_session_survives_a_move_and_its_client_follows_the_members(
 /// first while its session is local, and again once all servers know it.
 async fn assert_local_session_survives_moves(client: &Client, admin: &Client) {
     // A watch on an ordinary node, unrelated to `/zookeeper/config`. It must survive the move.
-    let (_, mut watcher) = client.exists("/config").watch().await.unwrap();
+    let (_, watcher) = client.exists("/config").watch().await.unwrap();
     let session = client.session();
     // The client tries to move, but the other servers do not know its local session. So it
     // reconnects to the server that it has left.
@@ -94,7 +95,7 @@ async fn assert_local_session_survives_moves(client: &Client, admin: &Client) {
     assert_eq!(client.server().unwrap().port, first_port);
     // The watch was restored, so it reports another client's write.
     admin.create("/config", b"").await.unwrap();
-    assert_eq!(next_event(&mut watcher).await, (NodeCreated, "/config".to_string()));
+    assert_eq!(next_event(watcher.changed()).await, (NodeCreated, "/config".to_string()));
 
     // An ephemeral node makes the session known to all servers, so now it can move. That may take
     // several tries, because a server refuses the client until it has applied this create itself.

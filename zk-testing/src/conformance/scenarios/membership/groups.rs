@@ -26,14 +26,14 @@ pub async fn members_see_others_join_change_and_leave(context: TestContext) {
         other => panic!("{other:?}"),
     };
     assert_eq!(&*new_member.id, "ann");
-    assert_eq!(&*new_member.payload, &b"one"[..]);
+    assert_eq!(new_member.payload().unwrap(), "one");
     // A member's `joined` field is the zxid that created its node.
     assert_eq!(new_member.joined, Some(with_timeout(ann.joined()).await.unwrap().created));
 
     ann.set_payload(b"two");
     match next_event(&mut events).await {
         GroupEvent::Updated(member) => {
-            assert_eq!(&*member.payload, &b"two"[..]);
+            assert_eq!(member.payload().unwrap(), "two");
             assert_eq!(member.joined, new_member.joined);
         }
         other => panic!("{other:?}"),

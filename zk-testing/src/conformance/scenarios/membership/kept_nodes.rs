@@ -135,7 +135,7 @@ pub async fn a_process_that_resumes_a_session_adopts_its_kept_node(context: Test
     with_timeout(other.sync("/")).await.unwrap();
     assert_eq!(events_so_far(&mut changes), [], "no watch has fired");
     with_timeout(kept.remove()).await.unwrap();
-    assert_eq!(next_event(&mut changes).await, (WatchedEventKind::NodeDeleted, "/adopted/node".to_string()));
+    assert_eq!(next_event(changes.recv()).await, (WatchedEventKind::NodeDeleted, "/adopted/node".to_string()));
 }
 
 pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: TestContext) {
@@ -159,7 +159,7 @@ pub async fn a_node_of_another_session_is_awaited_replaced_or_an_error(context: 
     let waiting = builder.clone().keep();
     wait_for_kept_state(&waiting, |state| *state == blocked).await;
     // The node ends with its owner's session.
-    with_timeout(owner.close()).await;
+    with_timeout(owner.close()).await.unwrap();
     wait_until_present(&waiting).await;
     assert_eq!(client.get_data("/taken").await.unwrap().0, "ours");
 
@@ -203,7 +203,7 @@ pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestConte
     let kept = KeptNode::new(&client, "/end").unwrap().keep();
     wait_until_present(&kept).await;
 
-    with_timeout(client.close()).await;
+    with_timeout(client.close()).await.unwrap();
     wait_for_kept_state(&kept, |state| *state == KeptState::Ended).await;
     // A closed client cannot send a delete, but the node was deleted with its session.
     assert!(with_timeout(kept.remove()).await.is_err());

@@ -11,20 +11,20 @@ use std::{
 
 use zk_proto::{
     AuthInfo,
-    client::Error,
+    client::ErrorKind,
     code::ErrorCode,
     recipes::{
         BulkWrites, KeptState, OnChange,
         discovery::{
-            Discovery, DownPolicy, InstanceError, ServiceDirectory, ServiceInstance, ServiceRegistration, ServiceType,
-            ServiceView, Strategy,
+            Discovery, DownPolicy, ServiceDirectory, ServiceInstance, ServiceRegistration, ServiceType, ServiceView,
+            Strategy,
         },
     },
     record::Acl,
     request::Op,
 };
 
-use crate::conformance::{TestContext, wait_for_snapshot, wait_until, with_timeout};
+use crate::conformance::{TestContext, assert_not_a_value, error_code, wait_for_snapshot, wait_until, with_timeout};
 
 async fn wait_for_view(directory: &ServiceDirectory, is_met: impl Fn(&ServiceView) -> bool) -> ServiceView {
     let synced = with_timeout(directory.synced()).await.unwrap();
@@ -53,7 +53,7 @@ pub async fn an_instance_has_curators_format_until_it_is_unregistered(context: T
     let discovery = Discovery::new(&other, "/base").unwrap();
     let directory = discovery.directory("svc").unwrap();
     let view = wait_for_view(&directory, |view| view.len() == 1).await;
-    assert_eq!(view.iter().next().unwrap().instance, registration.instance());
+    assert_eq!(view.iter().next().unwrap().unwrap().instance, registration.instance());
     assert_eq!(discovery.services().await.unwrap(), ["svc"]);
 
     with_timeout(registration.unregister()).await.unwrap();
@@ -74,7 +74,7 @@ pub async fn static_instances_stay_when_their_registration_is_dropped(context: T
     }
     let directory = Discovery::new(&other, "/base").unwrap().directory("svc").unwrap();
     let view = wait_for_view(&directory, |view| view.len() == 2).await;
-    assert_eq!(view.iter().map(|found| found.id.as_str()).collect::<Vec<_>>(), ["p", "s"]);
+    assert_eq!(view.iter().map(|found| found.unwrap().id.as_str()).collect::<Vec<_>>(), ["p", "s"]);
 
     let again = discovery.register(&instance("s").service_type(ServiceType::Static)).unwrap();
     wait_until_registered(&again).await;
@@ -82,7 +82,7 @@ pub async fn static_instances_stay_when_their_registration_is_dropped(context: T
     wait_for_view(&directory, |view| view.len() == 1).await;
 }
 
-pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context: TestContext) {
+pub async fn instances_that_cannot_be_decoded_are_errors_and_not_picked(context: TestContext) {
     let client = context.client().await;
     let auth = AuthInfo::digest("owner", "secret");
     let owner = with_timeout(context.builder(&context.servers()).auth(auth).connect()).await.unwrap();
@@ -96,32 +96,40 @@ pub async fn instances_that_cannot_be_decoded_are_reported_and_left_out(context:
     for hidden in &hidden {
         wait_until_registered(hidden.as_ref().unwrap()).await;
     }
-    client.create("/base/svc/empty", b"").await.unwrap();
+    // An empty node that was never written is no instance, and no error either.
+    client.create("/base/svc/parent", b"").await.unwrap();
+    client.create("/base/svc/empty", b"{}").await.unwrap();
+    client.set_data("/base/svc/empty", b"").await.unwrap();
     client.create("/base/svc/garbage", b"\xFF{").await.unwrap();
     // Missing and unknown fields are tolerated.
     client.create("/base/svc/old", br#"{"name":"svc","id":"old","surprise":1}"#).await.unwrap();
 
     let directory = discovery.directory("svc").unwrap();
-    // Wait for all five nodes: "good", "hidden", "empty", "garbage" and "old".
-    let view = wait_for_view(&directory, |view| view.len() + view.unreadable().len() == 5).await;
+    let view = with_timeout(directory.caught_up()).await.unwrap();
+    let Ok([empty, garbage, good, hidden, old]) = <[_; 5]>::try_from(view.iter().collect::<Vec<_>>()) else {
+        panic!("{view:?}")
+    };
+    assert_eq!(view.len(), 5);
+    for (found, node) in [(good.unwrap(), "good"), (old.unwrap(), "old")] {
+        assert_eq!(found.node, node);
+        assert!(found.enabled);
+    }
+    for (entry, node) in [(&empty, "empty"), (&garbage, "garbage"), (&hidden, "hidden")] {
+        assert_eq!(entry.as_ref().unwrap_err().path(), Some(&*format!("/base/svc/{node}")));
+    }
+    assert_not_a_value(empty, "the node has no data");
+    assert_not_a_value(garbage, "the data is not the JSON of an instance");
+    assert_eq!(error_code(hidden), ErrorCode::NoAuth);
+    let provider = directory.provider(Strategy::RoundRobin);
+    assert!(provider.all().unwrap().iter().map(|found| &found.node).eq(["good", "old"]));
 
-    assert_eq!(view.iter().map(|found| found.node.as_str()).collect::<Vec<_>>(), ["good", "old"]);
-    assert!(view.iter().all(|found| found.enabled));
-    let unreadable = |path: &str| view.unreadable().get(path).unwrap();
-    assert_eq!(*unreadable("/base/svc/empty"), InstanceError::Empty);
-    assert!(matches!(unreadable("/base/svc/garbage"), InstanceError::Json(reason) if !reason.is_empty()));
-    let refused = InstanceError::Refused(Error::Server(ErrorCode::NoAuth));
-    assert_eq!(*unreadable("/base/svc/hidden"), refused);
     let secret = discovery.directory("secret").unwrap();
-    assert_eq!(with_timeout(secret.synced()).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
-    let view = secret.snapshot();
-    assert_eq!(
-        view.unreadable().iter().map(|(path, error)| (&**path, error)).collect::<Vec<_>>(),
-        [("/base/secret", &refused)]
-    );
+    assert_eq!(error_code(with_timeout(secret.synced()).await), ErrorCode::NoAuth);
+    assert_eq!(error_code(secret.snapshot()), ErrorCode::NoAuth);
+
     // An instance appears once its data is valid.
     client.set_data("/base/svc/empty", instance("empty").to_json()).await.unwrap();
-    wait_for_view(&directory, |view| view.len() == 3).await;
+    wait_for_view(&directory, |view| view.iter().flatten().count() == 3).await;
 }
 
 /// Picking an instance does not scan all instances.
@@ -185,12 +193,12 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     let provider = directory.provider(Strategy::RoundRobin).down_policy(policy);
     let strict = directory.provider(Strategy::Random).down_policy(DownPolicy { hides_last: true, ..policy });
 
-    let all = provider.all();
+    let all = provider.all().unwrap();
     provider.note_error(&all[0]);
-    assert_eq!(provider.all().len(), 2, "one error does not exclude an instance");
+    assert_eq!(provider.all().unwrap().len(), 2, "one error does not exclude an instance");
     provider.note_error(&all[0]);
-    assert_eq!(provider.all(), all[1..]);
-    assert_eq!(provider.pick().as_ref(), Some(&all[1]));
+    assert_eq!(provider.all().unwrap(), all[1..]);
+    assert_eq!(provider.pick().unwrap(), all[1]);
     // Mark both instances as down. Each provider counts errors separately, so tell both.
     for found in &all {
         for provider in [&provider, &strict] {
@@ -198,18 +206,18 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
             provider.note_error(found);
         }
     }
-    assert_eq!(provider.all(), all, "all are down");
-    assert!(strict.pick().is_none());
+    assert_eq!(provider.all().unwrap(), all, "all are down");
+    assert_eq!(strict.pick(), Err(ErrorKind::NoInstance.into()));
 
     // An instance that registers again is no longer down.
     with_timeout(one.unregister()).await.unwrap();
     let again = discovery.register(&instance("one")).unwrap();
     wait_until_registered(&again).await;
-    wait_until(|| provider.all().iter().map(|found| found.id.as_str()).eq(["one"])).await;
+    wait_until(|| provider.all().unwrap().iter().map(|found| found.id.as_str()).eq(["one"])).await;
     // A clone shares the error counts, so "two" is still down. It is picked anyway, because no
     // other instance passes this filter.
     let filtered = provider.clone().filter(|instance| instance.id == "two");
-    assert_eq!(filtered.pick().map(|found| found.id.clone()).as_deref(), Some("two"));
+    assert_eq!(filtered.pick().unwrap().id, "two");
 }
 
 /// With `OnChange::Accept`, a registration adopts another client's edit, here port 99. A later
@@ -264,9 +272,9 @@ pub async fn instances_of_druid_spring_cloud_and_dubbo_are_found(context: TestCo
     let directory = Discovery::new(&client, "/base").unwrap().directory("a:b").unwrap();
     let view = with_timeout(directory.synced()).await.unwrap();
 
-    assert!(view.unreadable().is_empty(), "{:?}", view.unreadable());
+    let instances: Vec<_> = view.iter().map(Result::unwrap).collect();
     for FrameworkInstance { id, port, ssl_port, .. } in &cases {
-        let found = view.iter().find(|found| found.id == *id).unwrap();
+        let found = instances.iter().find(|found| found.id == *id).unwrap();
         assert_eq!(found.address.as_deref(), Some("host"), "{id}");
         assert_eq!(found.port, *port, "{id}");
         assert_eq!(found.ssl_port, *ssl_port, "{id}");

@@ -1,14 +1,14 @@
 //! Conformance scenarios for chroots: clients that see a node as `/`.
 
 use zk_proto::{
-    client::Error,
+    client::ErrorKind,
     code::{AddWatchMode::Persistent, CreateMode, ErrorCode},
     path::CONFIG_NODE,
     request::{Create2, OpResult, ReadResult},
     session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
-use crate::conformance::{TestContext, error_code, events_so_far};
+use crate::conformance::{TestContext, error_code, event_so_far, events_so_far};
 
 pub async fn the_connect_string_sets_the_chroot(context: TestContext) {
     let path = context.chroot();
@@ -38,7 +38,7 @@ pub async fn clients_of_one_session_can_have_different_chroots(context: TestCont
     assert_eq!(deep.get_ephemerals("/").await.unwrap(), ["/node"]);
     assert_eq!(client.get_ephemerals("/").await.unwrap(), ["/app/deep/node"]);
     assert_eq!(client.chroot("/").unwrap().root(), client.root());
-    assert!(matches!(client.chroot("app"), Err(Error::Invalid(_))));
+    assert!(matches!(client.chroot("app").unwrap_err().kind(), ErrorKind::Invalid(_)));
 }
 
 /// A missing chroot must be created top-down: creating `/node` fails until the chroot `/app`
@@ -62,24 +62,24 @@ pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContex
 pub async fn the_chroot_itself_can_be_watched(context: TestContext) {
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();
-    let (missing, mut absent) = app.exists("/").watch().await.unwrap();
+    let (missing, absent) = app.exists("/").watch().await.unwrap();
     let mut persistent = app.add_watch("/", Persistent).await.unwrap();
     assert_eq!(missing, None);
 
     client.create("/app", b"").await.unwrap();
-    let (_, _, mut data) = app.get_data("/").watch().await.unwrap();
-    let (_, _, mut children) = app.get_children("/").watch().await.unwrap();
+    let (_, _, data) = app.get_data("/").watch().await.unwrap();
+    let (_, _, children) = app.get_children("/").watch().await.unwrap();
     client.set_data("/app", b"").await.unwrap();
     client.create("/app/child", b"").await.unwrap();
     client.delete("/app/child").await.unwrap();
     client.delete("/app").await.unwrap();
 
-    let events_at_root = |kinds: &[_]| kinds.iter().map(|kind| (*kind, "/".to_string())).collect::<Vec<_>>();
-    assert_eq!(events_so_far(&mut absent), events_at_root(&[NodeCreated]));
-    assert_eq!(events_so_far(&mut data), events_at_root(&[NodeDataChanged]));
-    assert_eq!(events_so_far(&mut children), events_at_root(&[NodeChildrenChanged]));
+    let at_root = |kind| (kind, "/".to_string());
+    assert_eq!(event_so_far(absent.changed()), Some(at_root(NodeCreated)));
+    assert_eq!(event_so_far(data.changed()), Some(at_root(NodeDataChanged)));
+    assert_eq!(event_so_far(children.changed()), Some(at_root(NodeChildrenChanged)));
     let all = [NodeCreated, NodeDataChanged, NodeChildrenChanged, NodeChildrenChanged, NodeDeleted];
-    assert_eq!(events_so_far(&mut persistent), events_at_root(&all));
+    assert_eq!(events_so_far(&mut persistent), all.map(at_root));
 }
 
 pub async fn sequential_nodes_are_numbered_below_the_chroot(context: TestContext) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use zk_proto::{
     SessionId,
     acl::Perms,
-    client::Error,
+    client::{Error, ErrorKind},
     code::{CreateMode, ErrorCode},
     record::Acl,
     request::{Create, Create2, InvalidRequest, MAX_TTL},
@@ -43,14 +43,14 @@ pub async fn a_container_is_deleted_after_its_last_child(context: TestContext) {
     let client = context.client().await;
     let (_, stat) = client.create("/container", b"").container().await.unwrap();
     client.create("/container/child", b"").await.unwrap();
-    let (found, mut watcher) = client.exists("/container").watch().await.unwrap();
+    let (found, watcher) = client.exists("/container").watch().await.unwrap();
     // Servers mark containers and TTL nodes in this field internally, but must report no owner.
     assert_eq!(stat.ephemeral_owner, SessionId(0));
     assert_eq!(found.unwrap().num_children, 1);
 
     client.delete("/container/child").await.unwrap();
 
-    assert_eq!(next_event(&mut watcher).await, (NodeDeleted, "/container".into()));
+    assert_eq!(next_event(watcher.changed()).await, (NodeDeleted, "/container".into()));
 }
 
 /// The server deletes a childless TTL node that has not been modified within its TTL. It looks for
@@ -66,8 +66,8 @@ pub async fn a_node_with_a_ttl_is_deleted_when_it_is_unused(context: TestContext
 
     for path in ["/node", &path] {
         // The node may be gone already.
-        if let (Some(_), mut watcher) = client.exists(path).watch().await.unwrap() {
-            assert_eq!(next_event(&mut watcher).await, (NodeDeleted, path.into()));
+        if let (Some(_), watcher) = client.exists(path).watch().await.unwrap() {
+            assert_eq!(next_event(watcher.changed()).await, (NodeDeleted, path.into()));
         }
     }
 
@@ -87,7 +87,7 @@ pub async fn the_create_operation_of_old_servers_works_too(context: TestContext)
     assert_eq!(plain.as_str(), "/plain");
     assert_eq!(numbered.as_str(), "/n-0000000001");
     let expected = InvalidRequest::ModeNeedsCreate2(CreateMode::Container);
-    assert_eq!(container.unwrap_err(), Error::Invalid(Box::new(expected)));
+    assert_eq!(container.unwrap_err(), ErrorKind::Invalid(Box::new(expected)).into());
 }
 
 pub async fn the_server_refuses_nodes_that_do_not_fit_the_tree(context: TestContext) {
@@ -110,8 +110,8 @@ pub async fn the_server_refuses_nodes_that_do_not_fit_the_tree(context: TestCont
 pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestContext) {
     let client = context.client().await;
     let before = client.create("/before", b"").await.unwrap().1.czxid;
-    let invalid = |error: Error| match error {
-        Error::Invalid(invalid) => *invalid,
+    let invalid = |error: Error| match error.kind() {
+        ErrorKind::Invalid(invalid) => (**invalid).clone(),
         other => panic!("{other:?}"),
     };
     let day = Duration::from_secs(86_400);
@@ -137,7 +137,7 @@ pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestCon
     let error = client.create("/acl", b"").acl(&[]).await.unwrap_err();
     assert_eq!(invalid(error), InvalidRequest::EmptyAcl);
     let error = client.create("/both", b"").container().ephemeral().await.unwrap_err();
-    assert_eq!(error, Error::Modes(CreateMode::Container, CreateMode::Ephemeral));
+    assert_eq!(error, ErrorKind::Modes(CreateMode::Container, CreateMode::Ephemeral).into());
 
     // The client still works, and none of the invalid calls has created a node.
     let after = client.create("/after", b"").await.unwrap().1.czxid;

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use zk_proto::{
     Limits,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::{ErrorCode, OpCode},
     metrics::{Metrics, OperationMetrics},
     recipes::{IdQueue, PriorityQueue, Queue, WorkQueue},
@@ -41,7 +41,7 @@ pub async fn data_up_to_the_limit_is_written_and_read_and_more_is_refused(contex
     let refused = client.set_data("/node", too_large).send();
     let after = client.set_data("/node", b"behind").send();
     let error = with_timeout(refused).await.unwrap_err();
-    assert_eq!(error, Error::TooLarge { bytes: limit + 1, limit });
+    assert_eq!(error, ErrorKind::TooLarge { bytes: limit + 1, limit }.into());
     assert!(error.is_certainly_not_applied());
     assert_eq!(with_timeout(before).await.unwrap().version, 2);
     assert_eq!(with_timeout(after).await.unwrap().version, 3);
@@ -120,7 +120,7 @@ async fn write_and_read_back(client: Client, number: usize) -> Result<(), Error>
     Ok(())
 }
 
-/// When the send queue is full, `.await` succeeds, and `.send()` fails with `Error::Full`.
+/// When the send queue is full, `.await` succeeds, and `.send()` fails with `ErrorKind::Full`.
 pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: TestContext) {
     let mut limits = Limits::default();
     limits.backlog_requests = 8;
@@ -135,7 +135,7 @@ pub async fn a_full_session_delays_awaited_calls_and_refuses_others(context: Tes
     for pending in sent {
         match with_timeout(pending).await {
             Ok(_) => accepted += 1,
-            Err(error) => assert_eq!(error, Error::Full),
+            Err(error) => assert_eq!(error, ErrorKind::Full.into()),
         }
     }
     let awaited = (0..100).map(|_| {
@@ -172,11 +172,9 @@ async fn create_oversized_child_list(client: &Client, path: &str) {
 
 #[track_caller]
 fn assert_too_large<T>(outcome: Result<T, Error>) {
-    match outcome {
-        Err(Error::ReplyTooLarge { bytes, limit: REPLY_LIMIT_BYTES }) if bytes > 3 * REPLY_LIMIT_BYTES => {}
-        Err(error) => panic!("{error:?}"),
-        Ok(_) => panic!("a reply above the limit was accepted"),
-    }
+    let Err(error) = outcome else { panic!("a reply above the limit was accepted") };
+    let ErrorKind::ReplyTooLarge { bytes, limit: REPLY_LIMIT_BYTES } = *error.kind() else { panic!("{error}") };
+    assert!(bytes > 3 * REPLY_LIMIT_BYTES, "{error}");
 }
 
 /// Asserts that oversized replies fail only their own requests, and cause no disconnect. `client`
@@ -256,7 +254,7 @@ pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext)
         client.get_data("/node").await.unwrap();
     }
     let missing = client.get_data("/missing").await;
-    assert!(matches!(missing, Err(Error::Server(ErrorCode::NoNode))), "{missing:?}");
+    assert_eq!(missing, Err(ErrorKind::Server(ErrorCode::NoNode).into()));
 
     let metrics = client.metrics();
 

@@ -4,14 +4,13 @@
 use std::time::Duration;
 
 use zk_proto::{
-    client::Error,
+    client::ErrorKind,
     code::{CreateMode, ErrorCode},
-    record::Stat,
     request::{Create2, GetData, Multi, MultiRead, Op, OpResult, ReadOp, ReadResult},
     session::WatchedEventKind,
 };
 
-use crate::conformance::{TestContext, error_code, events_so_far};
+use crate::conformance::{TestContext, error_code, event_so_far, events_so_far};
 
 pub async fn a_multi_applies_all_its_operations(context: TestContext) {
     let client = context.client().await;
@@ -41,10 +40,9 @@ pub async fn a_multi_applies_all_its_operations(context: TestContext) {
         .collect();
     // The sequence number is 3, because three children of the root were created before.
     assert_eq!(created, ["/plain", "/plain/child", "/own-0000000003"]);
-    for (result, path) in results[5..].iter().zip(&created[1..]) {
-        // The client derives the `Stat` of these nodes, except for the times.
-        let stat = client.exists(path).await.unwrap().map(|stat| Stat { ctime: 0, mtime: 0, ..stat });
-        assert_eq!(*result, OpResult::Created { path: (*path).into(), stat });
+    for (result, path) in results[4..].iter().zip(&created) {
+        let czxid = Some(client.exists(path).await.unwrap().unwrap().czxid);
+        assert_eq!(*result, OpResult::Created { path: (*path).into(), czxid });
     }
     assert_eq!(client.get_data("/plain/child").await.unwrap().0, "2");
     assert_eq!(client.exists("/old").await.unwrap(), None);
@@ -62,9 +60,8 @@ pub async fn containers_and_nodes_with_ttl_can_be_made_in_a_multi(context: TestC
         .unwrap();
 
     for (result, path) in results.iter().zip(["/container", "/ttl"]) {
-        let stat = client.exists(path).await.unwrap();
-        assert!(stat.is_some());
-        assert_eq!(*result, OpResult::Created { path: path.into(), stat });
+        let czxid = Some(client.exists(path).await.unwrap().unwrap().czxid);
+        assert_eq!(*result, OpResult::Created { path: path.into(), czxid });
     }
 }
 
@@ -73,7 +70,8 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
     let (_, created) = client.create("/node", b"").await.unwrap();
 
     let call = client.multi().set_data("/node", b"1", 0).create("/new", b"").delete("/missing", None);
-    let Err(Error::Multi(failure)) = call.check("/node", 0).await else {
+    let failed = call.check("/node", 0).await.unwrap_err();
+    let ErrorKind::Multi(failure) = failed.kind() else {
         panic!("expected the multi to fail at the delete of /missing")
     };
 
@@ -85,7 +83,7 @@ pub async fn a_failed_multi_names_the_failed_operation_and_applies_none(context:
     assert_eq!(client.exists("/new").await.unwrap(), None);
     // The node's last modification is still its creation.
     assert_eq!(client.exists("/node").await.unwrap().unwrap().mzxid, created.czxid);
-    let failed = Error::Multi(failure);
+    assert_eq!(failed.path(), Some("/missing"));
     assert!(failed.is_certainly_not_applied());
     assert_eq!(error_code::<()>(Err(failed)), ErrorCode::NoNode);
     // The low-level `request` returns a failed multi as an inner `Err`.
@@ -125,7 +123,7 @@ pub async fn the_events_of_a_multi_come_in_its_order_and_before_its_reply(contex
     use WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted};
     let client = context.client().await;
     let mut tree = client.add_watch("/", zk_proto::code::AddWatchMode::PersistentRecursive).await.unwrap();
-    let (_, _, mut root) = client.get_children("/").watch().await.unwrap();
+    let (_, _, root) = client.get_children("/").watch().await.unwrap();
 
     client.multi().create("/a", b"").set_data("/a", b"1", 0).create("/b", b"").delete("/a", 1).await.unwrap();
 
@@ -133,5 +131,5 @@ pub async fn the_events_of_a_multi_come_in_its_order_and_before_its_reply(contex
     let expected = [(NodeCreated, "/a"), (NodeDataChanged, "/a"), (NodeCreated, "/b"), (NodeDeleted, "/a")];
     assert_eq!(events_so_far(&mut tree), expected.map(|(kind, path)| (kind, path.to_string())));
     // The child list changed three times, but the watch of `get_children` fires only once.
-    assert_eq!(events_so_far(&mut root), [(NodeChildrenChanged, "/".to_string())]);
+    assert_eq!(event_so_far(root.changed()), Some((NodeChildrenChanged, "/".to_string())));
 }

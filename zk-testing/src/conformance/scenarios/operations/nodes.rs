@@ -3,7 +3,7 @@
 use zk_proto::{
     SessionId,
     acl::Perms,
-    client::Error,
+    client::{Error, ErrorKind},
     code::ErrorCode,
     record::{Acl, Stat},
     request::{Create2, GetChildren, GetData, InvalidRequest, SetData, Version},
@@ -67,7 +67,7 @@ pub async fn a_node_is_deleted_only_without_children_and_at_the_expected_version
 pub async fn version_minus_one_matches_any_version(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"0").await.unwrap();
-    let refused = Error::Invalid(Box::new(InvalidRequest::Version));
+    let refused = Error::from(ErrorKind::Invalid(Box::new(InvalidRequest::Version)));
     assert!(refused.to_string().ends_with("write its data back once without a version"), "{refused}");
 
     assert_eq!(client.set_data("/node", b"1").version(-1).await.unwrap_err(), refused);
@@ -75,7 +75,7 @@ pub async fn version_minus_one_matches_any_version(context: TestContext) {
     assert_eq!(client.set_acl("/node", &Acl::open()).version(-1).await.unwrap_err(), refused);
     let error = client.multi().check("/node", 0).check("/node", -1).await.unwrap_err();
     let expected = InvalidRequest::Multi { index: 1, error: Box::new(InvalidRequest::Version) };
-    assert_eq!(error, Error::Invalid(Box::new(expected)));
+    assert_eq!(error, ErrorKind::Invalid(Box::new(expected)).into());
 
     assert_eq!(client.get_data("/node").await.unwrap().0, "0");
 }
@@ -98,11 +98,11 @@ pub async fn paths_are_checked_for_every_operation(context: TestContext) {
     ];
 
     for error in errors {
-        assert!(matches!(&error, Error::Invalid(_)), "{error:?}");
+        assert!(matches!(error.kind(), ErrorKind::Invalid(_)), "{error:?}");
         assert!(error.to_string().contains("/a//b") && error.to_string().contains("at byte 3"), "{error}");
     }
     let error = client.get_ephemerals("a").await.unwrap_err();
-    assert_eq!(error, Error::Invalid(Box::new(InvalidRequest::Prefix("a".into()))));
+    assert_eq!(error, ErrorKind::Invalid(Box::new(InvalidRequest::Prefix("a".into()))).into());
 }
 
 pub async fn children_are_listed_and_all_descendants_are_counted(context: TestContext) {
@@ -163,7 +163,10 @@ pub async fn access_control_lists_are_read_and_replaced_under_their_own_version(
     assert_eq!(error_code(client.get_acl("/missing").await), ErrorCode::NoNode);
     let unknown = [Acl::new(Perms::ALL, "no-such-scheme", "somebody")];
     assert_eq!(error_code(client.set_acl("/node", &unknown).await), ErrorCode::InvalidAcl);
-    assert_eq!(client.set_acl("/node", &[]).await.unwrap_err(), Error::Invalid(Box::new(InvalidRequest::EmptyAcl)));
+    assert_eq!(
+        client.set_acl("/node", &[]).await.unwrap_err(),
+        ErrorKind::Invalid(Box::new(InvalidRequest::EmptyAcl)).into()
+    );
 }
 
 pub async fn the_identities_of_a_connection_are_listed(context: TestContext) {

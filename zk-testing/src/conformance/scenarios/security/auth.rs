@@ -3,7 +3,7 @@
 
 use zk_proto::{
     AuthInfo,
-    client::Error,
+    client::{Error, ErrorKind, WatchEnd},
     code::ErrorCode,
     record::Acl,
     session::{AuthFailure, End, Sent, State},
@@ -50,7 +50,7 @@ pub async fn all_credentials_are_sent_again_after_a_reconnect(context: TestConte
     for _ in 0..3 {
         line.proxy.cut();
         // The request may go out on the old connection or on the new one.
-        let read = with_timeout(client.get_data("/mine").resend()).await;
+        let read = with_timeout(client.get_data("/mine")).await;
         assert!(read.is_ok(), "{read:?}");
         wait_for_resume(&mut states).await;
         with_timeout(client.set_data("/mine", b"")).await.unwrap();
@@ -93,8 +93,7 @@ pub async fn the_super_user_ignores_access_control_lists(context: TestContext) {
 }
 
 fn is_refusal(error: &Error) -> bool {
-    matches!(error, Error::AuthFailed(failure)
-        if matches!(&**failure, AuthFailure::Credentials { scheme, .. } if scheme == "no-such-scheme"))
+    matches!(error.kind(), ErrorKind::AuthFailed(failure) if matches!(&**failure, AuthFailure::Credentials { scheme, .. } if scheme == "no-such-scheme"))
 }
 
 pub async fn refused_credentials_end_the_session(context: TestContext) {
@@ -106,14 +105,14 @@ pub async fn refused_credentials_end_the_session(context: TestContext) {
 
     let client = context.connect(&servers).await;
     let mut states = client.states();
-    let mut watcher = client.exists("/node").watch().await.unwrap().1;
+    let watcher = client.exists("/node").watch().await.unwrap().1;
     let error = with_timeout(client.add_auth(unknown)).await.unwrap_err();
-    assert!(matches!(error, Error::Ended { end: End::AuthFailed, .. }), "{error:?}");
+    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. }), "{error:?}");
     wait_for_state(&mut states, |state| *state == State::Ended(End::AuthFailed)).await;
     assert_eq!(with_timeout(states.next()).await, None);
-    assert!(with_timeout(watcher.next()).await.unwrap().is_err());
+    assert_eq!(with_timeout(watcher.changed()).await, Err(WatchEnd::Session(End::AuthFailed).into()));
     let error = with_timeout(client.exists("/")).await.unwrap_err();
-    assert_eq!(error, Error::Ended { end: End::AuthFailed, sent: Sent::No });
+    assert_eq!(error, ErrorKind::Ended { end: End::AuthFailed, sent: Sent::No }.into());
 }
 
 pub async fn a_server_that_requires_credentials_ends_sessions_without_any(context: TestContext) {
@@ -130,8 +129,8 @@ pub async fn a_server_that_requires_credentials_ends_sessions_without_any(contex
     let error = with_timeout(unauthorized.exists("/node")).await.unwrap_err();
 
     assert!(
-        matches!(error, Error::Ended { end: End::AuthFailed, .. })
-            || error == Error::Server(ErrorCode::SessionClosedRequireSaslAuth),
+        matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. })
+            || error == ErrorKind::Server(ErrorCode::SessionClosedRequireSaslAuth).into(),
         "{error:?}"
     );
     let mut states = unauthorized.states();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use zk_proto::{
     AuthInfo,
     acl::Perms,
-    client::{Builder, Error},
+    client::{Builder, Error, ErrorKind},
     code::ErrorCode,
     record::Acl,
     sasl::DigestMd5,
@@ -84,7 +84,7 @@ pub async fn requests_of_a_refused_client_are_not_sent(context: TestContext) {
 
     let error = with_timeout(client.create("/node", b"")).await.unwrap_err();
 
-    assert_eq!(error, Error::Ended { end: End::AuthFailed, sent: Sent::No });
+    assert_eq!(error, ErrorKind::Ended { end: End::AuthFailed, sent: Sent::No }.into());
     assert!(client.auth_failure().is_some_and(|failure| is_refused(&failure.into())));
     assert_eq!(client.state(), State::Ended(End::AuthFailed));
 }
@@ -110,17 +110,17 @@ pub async fn every_connection_is_authenticated_before_credentials_watches_and_re
     let mut states = client.states();
 
     for _ in 0..3 {
-        let (_, _, mut watcher) = client.get_data("/mine").watch().await.unwrap();
+        let (_, _, watcher) = client.get_data("/mine").watch().await.unwrap();
         // Breaks the connection. On the next one, the client has a watch to restore and a read to
         // send, both for a node that only bob may read.
         proxy.cut();
-        let read = with_timeout(client.get_data("/mine").resend()).await;
+        let read = with_timeout(client.get_data("/mine")).await;
         assert!(read.is_ok(), "{read:?}");
         wait_for_resume(&mut states).await;
 
         other.set_data("/mine", b"new").await.unwrap();
 
-        assert_eq!(next_event(&mut watcher).await, (WatchedEventKind::NodeDataChanged, "/mine".to_owned()));
+        assert_eq!(next_event(watcher.changed()).await, (WatchedEventKind::NodeDataChanged, "/mine".to_owned()));
     }
     // The server expands a creator ACL to all identities of the connection. After the reconnects,
     // these must still include bob (SASL) and ann (digest).
@@ -145,8 +145,8 @@ pub async fn a_server_that_requires_sasl_ends_sessions_without_it(context: TestC
         // The server refuses the first request that it gets. If that is the create, the caller sees
         // the refusal. If it is an internal request of the client, the caller sees the session end.
         assert!(
-            matches!(error, Error::Ended { end: End::AuthFailed, .. })
-                || error == Error::Server(ErrorCode::SessionClosedRequireSaslAuth),
+            matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. })
+                || error == ErrorKind::Server(ErrorCode::SessionClosedRequireSaslAuth).into(),
             "{error:?}"
         );
         wait_for_state(&mut states, |state| *state == State::Ended(End::AuthFailed)).await;

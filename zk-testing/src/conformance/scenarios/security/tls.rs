@@ -9,7 +9,7 @@ use std::{net::TcpListener, time::Duration};
 
 use zk_proto::{
     acl::Perms,
-    client::Error,
+    client::ErrorKind,
     code::ErrorCode,
     record::{Acl, ClientInfo},
     session::WatchedEventKind,
@@ -44,9 +44,11 @@ async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -
             Ok(_) => panic!("connecting to {servers} succeeded, but should have failed"),
             // The timeout expired before the server answered, so retry. A server that has just
             // started is slow at its first handshake.
-            Err(Error::Connect(failure)) if failure.to_string().contains("no answer yet") => timeout *= 2,
-            Err(error @ Error::Connect(_)) => return error.to_string(),
-            Err(error) => panic!("{error}"),
+            Err(error) if error.to_string().contains("no answer yet") => timeout *= 2,
+            Err(error) => {
+                assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error}");
+                return error.to_string();
+            }
         }
     }
 }
@@ -141,7 +143,7 @@ pub async fn tls_connections_are_replaced_with_their_watches(context: TestContex
     let session = client.session();
     client.create("/watched", b"").await.unwrap();
     for round in 0..3 {
-        let (_, _, mut watcher) = client.get_data("/watched").watch().await.unwrap();
+        let (_, _, watcher) = client.get_data("/watched").watch().await.unwrap();
         let mut states = client.states();
         // Disconnects the client, and holds back its reconnect until `allow`.
         proxy.black_hole(Direction::Both);
@@ -151,7 +153,7 @@ pub async fn tls_connections_are_replaced_with_their_watches(context: TestContex
         other.set_data("/watched", format!("{round}").as_bytes()).await.unwrap();
         proxy.allow().unwrap();
 
-        assert_eq!(next_event(&mut watcher).await, (WatchedEventKind::NodeDataChanged, "/watched".to_owned()));
+        assert_eq!(next_event(watcher.changed()).await, (WatchedEventKind::NodeDataChanged, "/watched".to_owned()));
         wait_for_state(&mut states, is_connected).await;
     }
     assert_eq!(client.session(), session);
@@ -239,7 +241,7 @@ pub async fn an_endless_tls_handshake_is_given_up(context: TestContext) {
 
     let error = with_timeout(builder.clone().fail_fast().connect()).await.unwrap_err();
 
-    assert!(matches!(error, Error::Connect(_)), "{error}");
+    assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error}");
     let retrying = builder.connect_lazy();
     wait_until(|| retrying.metrics().dials > 1).await;
 }

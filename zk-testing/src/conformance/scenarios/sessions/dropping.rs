@@ -75,11 +75,11 @@ pub async fn a_connected_client_leaves_nothing(context: TestContext) {
 
     // With watchers.
     let client = connect(&context, &server).await;
-    let watchers = [
+    let watchers = (
         client.add_watch("/", Persistent).await.unwrap(),
         client.add_watch("/", PersistentRecursive).await.unwrap(),
         client.exists("/absent").watch().await.unwrap().1,
-    ];
+    );
     drop((client, watchers));
     baseline.wait_until_restored().await;
 

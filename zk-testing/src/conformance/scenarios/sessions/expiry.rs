@@ -4,17 +4,14 @@
 use std::time::Duration;
 
 use zk_proto::{
-    client::{Client, Error, OnExpiry, WatchEnd},
+    client::{Client, ErrorKind, OnExpiry, WatchEnd},
     code::AddWatchMode::Persistent,
-    session::{
-        End, Sent, State,
-        WatchedEventKind::{NodeDeleted, Resync},
-    },
+    session::{End, Sent, State, WatchedEventKind::NodeDeleted},
 };
 
 use crate::conformance::{
-    SHORT_TIMEOUT, TestContext, events_so_far, is_connected, is_suspended, next_event, pause, process::Process,
-    wait_for_state, with_timeout,
+    SHORT_TIMEOUT, TestContext, assert_resync, events_so_far, is_connected, is_suspended, next_event, pause,
+    process::Process, wait_for_state, with_timeout,
 };
 
 async fn wait_for_new_session(client: &Client, states: &mut zk_proto::client::States) {
@@ -29,14 +26,14 @@ pub async fn a_session_that_is_cut_off_for_too_long_expires_and_a_new_one_begins
     let other = context.connect(&line.direct).await;
     let session = client.session().unwrap();
     client.create("/own", b"").ephemeral().await.unwrap();
-    let (_, mut deletion) = other.exists("/own").watch().await.unwrap();
+    let (_, deletion) = other.exists("/own").watch().await.unwrap();
     let mut states = client.states();
     assert!(is_connected(&with_timeout(states.next()).await.unwrap()));
 
     line.sever();
     assert!(is_suspended(&with_timeout(states.next()).await.unwrap()));
     assert_eq!(with_timeout(states.next()).await, Some(State::PresumedLost));
-    assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(next_event(deletion.changed()).await, (NodeDeleted, "/own".to_string()));
     assert_eq!(client.session(), Some(session), "only the server can expire a session");
 
     line.mend();
@@ -75,7 +72,7 @@ pub async fn a_new_session_works_like_the_first(context: TestContext) {
         // Drops the connection once. After the reconnect, a persistent watch reports `Resync`,
         // because it may have missed events.
         line.proxy.cut();
-        assert_eq!(next_event(&mut watcher).await, (Resync, "/own".to_string()));
+        assert_resync(with_timeout(watcher.recv()).await, "/own");
         client.delete("/own").await.unwrap();
         assert_eq!(events_so_far(&mut watcher), [(NodeDeleted, "/own".to_string())]);
         // Consumes the states of that reconnect before the next round.
@@ -96,11 +93,11 @@ pub async fn a_client_can_end_with_its_session(context: TestContext) {
     let queued = client.create("/node", b"").send();
     line.mend();
 
-    let ended = Error::Ended { end: End::Expired, sent: Sent::No };
+    let ended = ErrorKind::Ended { end: End::Expired, sent: Sent::No }.into();
     assert_eq!(with_timeout(queued).await.unwrap_err(), ended);
     wait_for_state(&mut states, |state| *state == State::Ended(End::Expired)).await;
     assert_eq!(with_timeout(states.next()).await, None);
-    assert_eq!(with_timeout(watcher.next()).await, Some(Err(WatchEnd::Session(End::Expired))));
+    assert_eq!(with_timeout(watcher.recv()).await, Err(WatchEnd::Session(End::Expired).into()));
     assert_eq!(with_timeout(client.exists("/")).await.unwrap_err(), ended);
     assert_eq!(with_timeout(client.connected()).await.unwrap_err(), ended);
     assert_eq!(client.state(), State::Ended(End::Expired));
@@ -132,10 +129,10 @@ pub async fn a_process_halted_for_longer_than_its_session_learns_of_the_end_befo
     let observer = context.client().await;
     let mut process = Process::hold_a_session(&context.servers(), SHORT_TIMEOUT);
     let session = process.wait_for_line("connected ");
-    let (_, mut deletion) = observer.exists("/own").watch().await.unwrap();
+    let (_, deletion) = observer.exists("/own").watch().await.unwrap();
 
     process.pause();
-    assert_eq!(next_event(&mut deletion).await, (NodeDeleted, "/own".to_string()));
+    assert_eq!(next_event(deletion.changed()).await, (NodeDeleted, "/own".to_string()));
     process.resume();
 
     // The deletion of `/own` has shown that the session expired during the pause. The child process

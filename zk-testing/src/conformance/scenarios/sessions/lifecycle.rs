@@ -10,10 +10,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use zk_proto::{client::Error, session::State};
+use zk_proto::{client::ErrorKind, session::State};
 
 use crate::conformance::{
-    EVENT_TIMEOUT, SHORT_TIMEOUT, TestContext, events_so_far,
+    EVENT_TIMEOUT, SHORT_TIMEOUT, TestContext, event_so_far,
     faults::endpoints::{BlackHole, ClosedPort, SilentListener, closing_listener, ipv6_proxy_to},
     with_timeout,
 };
@@ -25,7 +25,7 @@ pub async fn a_failure_to_connect_names_each_server_and_its_cause(context: TestC
     let builder = context.builder(&servers).link_timeout(SHORT_TIMEOUT).connect_timeout(EVENT_TIMEOUT).fail_fast();
     let error = with_timeout(builder.connect()).await.unwrap_err();
 
-    let Error::Connect(failure) = &error else { panic!("{error:?}") };
+    let ErrorKind::Connect(failure) = error.kind() else { panic!("{error:?}") };
     // The causes are in the order of the connect string.
     let causes: Vec<&str> = failure.servers.iter().map(|(_, cause)| cause.as_deref().unwrap_or("none")).collect();
     assert!(causes[0].contains("refused"), "{error}");
@@ -47,7 +47,7 @@ pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: Test
     assert_eq!(client.session(), None);
 
     server.start_again();
-    let (_, mut watcher) = with_timeout(client.exists("/later").watch()).await.unwrap();
+    let (_, watcher) = with_timeout(client.exists("/later").watch()).await.unwrap();
 
     with_timeout(created).await.unwrap();
     with_timeout(client.connected()).await.unwrap();
@@ -55,7 +55,7 @@ pub async fn a_lazy_client_takes_requests_before_there_is_a_server(context: Test
     client.create("/later", b"").await.unwrap();
     // The watch must work, even if it was requested before the client had a session. Its event is
     // already here, because the server sends it before the reply to `create`.
-    assert_eq!(events_so_far(&mut watcher).len(), 1);
+    assert!(event_so_far(watcher.changed()).is_some());
 }
 
 pub async fn a_request_is_made_from_any_thread_and_runtime(context: TestContext) {
@@ -123,7 +123,7 @@ pub async fn connecting_to_silent_servers_ends_at_its_timeout(context: TestConte
     let error = with_timeout(builder.connect()).await.unwrap_err();
 
     assert!(begin.elapsed() >= limit);
-    let Error::Connect(failure) = &error else { panic!("{error:?}") };
+    let ErrorKind::Connect(failure) = error.kind() else { panic!("{error:?}") };
     assert_eq!(failure.waited, limit);
     for (server, cause) in &failure.servers {
         assert!(cause.as_deref().is_some_and(|cause| cause.contains("no answer in time")), "{server}: {cause:?}");

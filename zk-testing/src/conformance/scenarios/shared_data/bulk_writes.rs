@@ -6,7 +6,7 @@
 
 use zk_proto::{
     AuthInfo,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::{CreateMode, ErrorCode, OpCode},
     recipes::BulkWrites,
     record::{Acl, Id},
@@ -86,12 +86,12 @@ pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
     let [first, duplicate, no_parent, large, invalid, bad_version, child, not_empty] = &results[..] else { panic!() };
     assert_eq!(first, &Ok(()));
     assert_eq!(child, &Ok(()));
-    assert_eq!(duplicate, &Err(Error::Server(ErrorCode::NodeExists)));
-    assert_eq!(no_parent, &Err(Error::Server(ErrorCode::NoNode)));
-    assert!(matches!(large, Err(Error::TooLarge { .. })), "{large:?}");
-    assert!(matches!(invalid, Err(Error::Invalid(_))), "{invalid:?}");
-    assert_eq!(bad_version, &Err(Error::Server(ErrorCode::BadVersion)));
-    assert_eq!(not_empty, &Err(Error::Server(ErrorCode::NotEmpty)));
+    assert_eq!(duplicate, &Err(ErrorKind::Server(ErrorCode::NodeExists).into()));
+    assert_eq!(no_parent, &Err(ErrorKind::Server(ErrorCode::NoNode).into()));
+    assert!(matches!(large.as_ref().unwrap_err().kind(), ErrorKind::TooLarge { .. }), "{large:?}");
+    assert!(matches!(invalid.as_ref().unwrap_err().kind(), ErrorKind::Invalid(_)), "{invalid:?}");
+    assert_eq!(bad_version, &Err(ErrorKind::Server(ErrorCode::BadVersion).into()));
+    assert_eq!(not_empty, &Err(ErrorKind::Server(ErrorCode::NotEmpty).into()));
     assert_eq!(client.get_data("/a").await.unwrap().0, "1");
 }
 
@@ -108,8 +108,8 @@ pub async fn failures_cost_only_their_own_transaction(context: TestContext) {
     let written = write_all(&client, ops).await;
 
     let failed: Vec<_> = written.iter().filter(|(_, result)| result.is_err()).collect();
-    let expected =
-        ["/few/0", "/few/300", "/few/999"].map(|path| (path.to_owned(), Err(Error::Server(ErrorCode::NodeExists))));
+    let expected = ["/few/0", "/few/300", "/few/999"]
+        .map(|path| (path.to_owned(), Err(ErrorKind::Server(ErrorCode::NodeExists).into())));
     assert_eq!(failed, expected.iter().collect::<Vec<_>>());
     assert_eq!(client.get_children("/few").await.unwrap().0.len() as u64, NODES);
     // All three failures are in the first transaction. Each retried operation is a multi of its
@@ -134,8 +134,8 @@ pub async fn a_time_limit_ends_a_request_and_the_rest_follows(context: TestConte
         results.push(written.result);
     }
 
-    let timed_out = |result: &Result<_, Error>| matches!(result, Err(Error::TimedOut { .. }));
-    assert_eq!(results.iter().filter(|result| timed_out(result)).count(), 1_000);
+    let errors = results.iter().filter_map(|result| result.as_ref().err());
+    assert_eq!(errors.filter(|error| matches!(error.kind(), ErrorKind::TimedOut { .. })).count(), 1_000);
     assert!(results[1_000..].iter().all(Result::is_ok));
 }
 
@@ -187,7 +187,7 @@ pub async fn writes_go_singly_after_a_transaction_has_cost_the_connection(contex
 
     // The client cannot know whether the lost transaction was applied, so it does not resend it.
     let (first, rest) = written.split_at(1_000);
-    assert!(first.iter().all(|(_, result)| *result == Err(Error::Lost)));
+    assert!(first.iter().all(|(_, result)| *result == Err(ErrorKind::Lost.into())));
     // As one transaction, the other 1,000 would have exceeded the limit too.
     assert!(rest.iter().all(|(_, result)| result.is_ok()));
 }
@@ -218,7 +218,11 @@ async fn assert_retry_undoes_no_later_write(server: &TestServer, client: &Client
     client.create("/c", b"").await.unwrap();
     let written = write_all(client, ops.map(|(path, data)| Op::set_data(path, data, None)).into()).await;
 
-    assert_eq!(written[0].1, Err(Error::Server(ErrorCode::ThrottledOp)), "the first write must not be retried");
+    assert_eq!(
+        written[0].1,
+        Err(ErrorKind::Server(ErrorCode::ThrottledOp).into()),
+        "the first write must not be retried"
+    );
     assert!(written[1..3].iter().all(|(_, result)| result.is_ok()), "{written:?}");
     assert_eq!(client.get_data("/a").await.unwrap().0, "last");
 }

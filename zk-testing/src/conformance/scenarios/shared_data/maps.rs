@@ -3,14 +3,15 @@
 
 use zk_proto::{
     acl::Perms,
-    client::{Client, Error},
+    client::{Client, ErrorKind},
     code::ErrorCode,
-    recipes::{Outcome, Reason, SharedMap, SharedMapView, Utf8},
+    recipes::{SharedMap, SharedMapView, Utf8},
     record::Acl,
 };
 
 use crate::conformance::{
-    TestContext, assert_persistent, child_names, losing_replies, wait_for_snapshot, wait_until, with_timeout,
+    TestContext, assert_in_doubt, assert_not_applied, assert_persistent, child_names, error_code, losing_replies,
+    wait_for_snapshot, wait_until, with_timeout,
 };
 
 type Strings = SharedMap<Utf8>;
@@ -21,18 +22,21 @@ fn map(client: &Client, path: &str) -> Strings {
 }
 
 async fn wait_for_view(map: &Strings, is_met: impl FnMut(&View) -> bool) -> View {
-    wait_for_snapshot(map.current(), async |view| map.changed(view).await.unwrap(), is_met).await
+    wait_for_snapshot(with_timeout(map.ready()).await.unwrap(), async |view| map.changed(view).await.unwrap(), is_met)
+        .await
 }
 
 /// Waits until the map shows these entries, and is not stale.
 async fn wait_for_entries(map: &Strings, expected: &[(&str, &str)]) -> View {
-    let values = |view: &View| view.iter().map(|(key, value)| (key.to_string(), value.clone())).collect::<Vec<_>>();
-    let expected: Vec<_> = expected.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-    wait_for_view(map, |view| !view.is_stale() && values(view) == expected).await
+    let has_entries = |view: &View| {
+        let values = view.iter().map(|(key, value)| (key, value.ok().map(String::as_str)));
+        values.eq(expected.iter().map(|(key, value)| (*key, Some(*value))))
+    };
+    wait_for_view(map, |view| !view.is_stale() && has_entries(view)).await
 }
 
 async fn set(map: &Strings, key: &str, value: &str) {
-    assert!(with_timeout(map.set(key, &value.into())).await.unwrap().applied().is_some());
+    with_timeout(map.set(key, &value.into())).await.unwrap();
 }
 
 pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
@@ -47,24 +51,21 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
     set(&first, "db/host", "db-7").await;
     set(&second, "motto", "first come").await;
     set(&second, "db", "postgres").await;
-    assert!(with_timeout(first.set_if_missing("db/port", &"5432".into())).await.unwrap().applied().is_some());
-    assert_eq!(
-        with_timeout(second.set_if_missing("db/port", &"1".into())).await.unwrap(),
-        Outcome::NotApplied(Reason::Declined)
-    );
+    assert!(with_timeout(first.set_if_missing("db/port", &"5432".into())).await.unwrap());
+    assert!(!with_timeout(second.set_if_missing("db/port", &"1".into())).await.unwrap());
 
     let all = [("db", "postgres"), ("db/host", "db-7"), ("db/port", "5432"), ("motto", "first come")];
     for map in [&first, &second] {
         let view = wait_for_entries(map, &all).await;
-        assert_eq!(view.get("db/host").map(String::as_str), Some("db-7"));
+        assert_eq!(view.get("db/host").unwrap().map(String::as_str), Some("db-7"));
         // The empty key would be `/settings` itself, which is not an entry.
-        assert!(view.get("db/user").is_none() && view.entry("").is_none());
+        assert!(view.get("db/user").unwrap().is_none() && view.entry("").unwrap().is_none());
     }
     assert_eq!(one.get_data("/settings/db/host").await.unwrap().0, b"db-7".as_slice());
     one.create("/settings/by-hand", b"hello").await.unwrap();
-    wait_for_view(&second, |view| view.get("by-hand").is_some_and(|value| value == "hello")).await;
+    wait_for_view(&second, |view| view.get("by-hand").unwrap().is_some_and(|value| value == "hello")).await;
     for key in ["", "/a", "a/", "a//b", ".."] {
-        assert!(matches!(first.set(key, &"x".into()).await, Err(Error::Invalid(_))), "{key:?}");
+        assert!(matches!(first.set(key, &"x".into()).await.unwrap_err().kind(), ErrorKind::Invalid(_)), "{key:?}");
     }
 }
 
@@ -72,11 +73,11 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     let client = context.client().await;
     let map = map(&client, "/settings");
     let empty = with_timeout(map.ready()).await.unwrap();
-    assert!(with_timeout(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap().applied().is_some());
-    assert!(with_timeout(map.compare_and_set(&empty, "a/b", &"2".into())).await.unwrap().applied().is_none());
+    with_timeout(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap();
+    assert_not_applied(with_timeout(map.compare_and_set(&empty, "a/b", &"2".into())).await, ErrorKind::Declined);
     // The node of "a" exists now, but only as the parent of "a/b". The entry still counts as
     // missing.
-    assert!(with_timeout(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap().applied().is_some());
+    with_timeout(map.compare_and_set(&empty, "a", &"0".into())).await.unwrap();
     let view = wait_for_entries(&map, &[("a", "0"), ("a/b", "1")]).await;
 
     // Any write to an entry since `view` must make its `compare_and_set` decline, even if the value
@@ -85,16 +86,15 @@ pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: 
     // Second, "a/b" is recreated, so that even its version is the same as before.
     client.multi().delete("/settings/a/b", None).create("/settings/a/b", b"1").await.unwrap();
     for key in ["a", "a/b"] {
-        let outcome = with_timeout(map.compare_and_set(&view, key, &"2".into())).await.unwrap();
-        assert_eq!(outcome, Outcome::NotApplied(Reason::Declined), "{key}");
+        assert_not_applied(with_timeout(map.compare_and_set(&view, key, &"2".into())).await, ErrorKind::Declined);
     }
     // Waits for a view with both changes. `set_by` is the zxid of an entry's last write.
-    let set_by = |view: &View, key: &str| view.entry(key).map(|entry| entry.set_by());
+    let set_by = |view: &View, key: &str| view.entry(key).unwrap().map(|entry| entry.set_by());
     let view = wait_for_view(&map, |now| ["a", "a/b"].iter().all(|key| set_by(now, key) > set_by(&view, key))).await;
     // Changes of other entries do not matter.
     set(&map, "c", "3").await;
     for key in ["a", "a/b"] {
-        assert!(with_timeout(map.compare_and_set(&view, key, &"2".into())).await.unwrap().applied().is_some(), "{key}");
+        with_timeout(map.compare_and_set(&view, key, &"2".into())).await.unwrap();
     }
     wait_for_entries(&map, &[("a", "2"), ("a/b", "2"), ("c", "3")]).await;
 }
@@ -108,17 +108,17 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
     wait_for_entries(&map, &[("a", "x"), ("a/b", "x"), ("c", "x")]).await;
 
     for key in ["a", "c"] {
-        assert!(matches!(with_timeout(map.remove(key)).await, Ok(Outcome::Applied(_))), "{key}");
-        assert_eq!(with_timeout(map.remove(key)).await.unwrap(), Outcome::NotApplied(Reason::Declined), "{key}");
+        assert!(with_timeout(map.remove(key)).await.unwrap(), "{key}");
+        assert!(!with_timeout(map.remove(key)).await.unwrap(), "{key}");
     }
-    assert_eq!(with_timeout(map.remove("never")).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert!(!with_timeout(map.remove("never")).await.unwrap());
 
     let view = wait_for_entries(&map, &[("a/b", "x")]).await;
     // The node of "a" has a child, so `remove` has only emptied its data. That must count as a
-    // missing entry, not as data that the codec has `rejected`.
-    assert!(view.entry("a").is_none() && view.rejected().next().is_none());
+    // missing entry, not as data that the codec has rejected.
+    assert!(view.entry("a").unwrap().is_none());
     assert_eq!(child_names(&client, "/settings").await, ["a"]);
-    assert!(with_timeout(map.compare_and_set(&view, "a", &"y".into())).await.unwrap().applied().is_some());
+    with_timeout(map.compare_and_set(&view, "a", &"y".into())).await.unwrap();
     wait_for_entries(&map, &[("a", "y"), ("a/b", "x")]).await;
 
     // Unlike "a", "d" is a parent before it is an entry. If either were a container, the server
@@ -129,7 +129,7 @@ pub async fn a_removed_entry_is_gone_and_entries_below_it_stay(context: TestCont
         set(&other_map, key, "x").await;
     }
     for key in ["a/b", "d/e"] {
-        assert!(with_timeout(map.remove(key)).await.unwrap().applied().is_some(), "{key}");
+        assert!(with_timeout(map.remove(key)).await.unwrap(), "{key}");
     }
     assert_persistent(&context, &client, &["/settings/a", "/settings/d"]).await;
 }
@@ -143,16 +143,14 @@ pub async fn an_entry_that_may_not_be_read_is_reported(context: TestContext) {
     let map = map(&client, "/settings");
     set(&map, "open", "1").await;
 
-    let view = wait_for_view(&map, |view| !view.errors().is_empty() && view.get("open").is_some()).await;
-    let error = view.errors().get("/settings/hidden").and_then(Error::code);
-    assert_eq!(error, Some(ErrorCode::NoAuth));
-    assert!(view.entry("hidden").is_none());
-    assert_eq!(with_timeout(map.set("hidden", &"3".into())).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+    let view = wait_for_view(&map, |view| view.get("hidden").is_err() && view.get("open").unwrap().is_some()).await;
+    assert_eq!(error_code(view.get("hidden")), ErrorCode::NoAuth);
+    assert_eq!(view.entry("hidden").err().and_then(|error| error.code()), Some(ErrorCode::NoAuth));
+    assert_not_applied(with_timeout(map.set("hidden", &"3".into())).await, ErrorKind::Server(ErrorCode::NoAuth));
 
     // The map reads the entry again after a while.
     client.set_acl("/settings/hidden", &[Acl::new(Perms::ALL, "world", "anyone")]).await.unwrap();
-    let view = wait_for_entries(&map, &[("hidden", "2"), ("open", "1")]).await;
-    assert!(view.errors().is_empty());
+    wait_for_entries(&map, &[("hidden", "2"), ("open", "1")]).await;
 }
 
 pub async fn a_dropped_map_keeps_no_watch(context: TestContext) {
@@ -163,7 +161,7 @@ pub async fn a_dropped_map_keeps_no_watch(context: TestContext) {
     wait_for_entries(&map, &[("a", "x")]).await;
     let clone = map.clone();
     drop(map);
-    assert!(clone.current().get("a").is_some());
+    assert!(clone.current().unwrap().get("a").unwrap().is_some());
 
     drop(clone);
     wait_until(|| context.watched_paths(session).is_empty()).await;
@@ -176,13 +174,15 @@ pub async fn whichever_reply_is_lost_an_entry_is_set_once(context: TestContext) 
         // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let map = map(&client, &format!("{path}/map")).unique_writes();
         let empty = with_timeout(map.ready()).await.unwrap();
-        let outcome = with_timeout(map.compare_and_set(&empty, "a/b", &"one".into())).await.unwrap();
-        assert!(outcome.applied().is_some());
+        with_timeout(map.compare_and_set(&empty, "a/b", &"one".into())).await.unwrap();
         let one = wait_for_entries(&map, &[("a/b", "one")]).await;
-        assert!(with_timeout(map.compare_and_set(&one, "a/b", &"two".into())).await.unwrap().applied().is_some());
+        with_timeout(map.compare_and_set(&one, "a/b", &"two".into())).await.unwrap();
         wait_for_entries(&map, &[("a/b", "two")]).await;
         // After a lost reply, a missing entry does not tell which client removed it.
-        assert!(matches!(with_timeout(map.remove("a/b")).await, Ok(Outcome::Applied(_) | Outcome::Unknown)));
+        match with_timeout(map.remove("a/b")).await {
+            Ok(was_there) => assert!(was_there),
+            Err(error) => assert_in_doubt(&error),
+        }
         wait_for_entries(&map, &[]).await;
     })
     .await;

@@ -14,13 +14,15 @@ use std::{
 };
 
 use zk_proto::{
+    client::ErrorKind,
     code::ErrorCode,
-    recipes::{DelayQueue, PriorityLayout, PriorityQueue, Put, Queue, QueueLayout, Taken, WhenFull, delete_recursive},
+    recipes::{DelayQueue, PriorityLayout, PriorityQueue, Queue, QueueLayout, Taken, WhenFull, delete_recursive},
     record::Acl,
 };
 
 use crate::conformance::{
-    TestContext, child_names, error_code, losing_replies, poll_once, wait_for_children, wait_until, with_timeout,
+    TestContext, assert_in_doubt, assert_not_applied, child_names, error_code, losing_replies, poll_once,
+    wait_for_children, wait_until, with_timeout,
 };
 
 const LAYOUTS: [QueueLayout; 4] = [QueueLayout::Native, QueueLayout::Simple, QueueLayout::Kazoo, QueueLayout::Curator];
@@ -40,7 +42,7 @@ pub async fn items_are_taken_in_order(context: TestContext) {
         assert_eq!(queue.peek().await.unwrap(), None);
 
         for data in ["one", "two", "three"] {
-            assert_eq!(with_timeout(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
+            with_timeout(queue.put(data.as_bytes())).await.unwrap();
         }
         client.create(&format!("{}/stranger", queue.path()), b"not an item").await.unwrap();
         assert_eq!(queue.len().await.unwrap(), 3, "a node with another name is not an item");
@@ -59,7 +61,7 @@ pub async fn an_item_with_any_data_is_taken(context: TestContext) {
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         let queue = Queue::new(&client, &format!("/queues/data-{number}")).unwrap().layout(layout);
         for data in [&b""[..], b"\xff\x00\x02", &[7; 100_000]] {
-            assert_eq!(with_timeout(queue.put(data)).await.unwrap(), Put::Done);
+            with_timeout(queue.put(data)).await.unwrap();
             assert_eq!(with_timeout(queue.take()).await.unwrap().into_item().data(), data, "{layout:?}");
         }
     }
@@ -107,7 +109,7 @@ pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestC
         for requests_before_expiry in [1, 2] {
             let path = format!("/queues/next-{number}-{requests_before_expiry}");
             let [ours, theirs] = [&client, &other].map(|client| Queue::new(client, &path).unwrap().layout(layout));
-            assert_eq!(with_timeout(theirs.put(b"one")).await.unwrap(), Put::Done);
+            with_timeout(theirs.put(b"one")).await.unwrap();
             let mut taking = pin!(ours.try_take());
             for _ in 0..requests_before_expiry {
                 assert!(poll_once(taking.as_mut()).is_pending());
@@ -120,7 +122,7 @@ pub async fn an_item_read_in_one_session_is_not_taken_in_the_next(context: TestC
             assert_eq!(text(with_timeout(theirs.take()).await.unwrap()), "one");
             // Resets the sequence numbers, so that "two" can get the name that "one" had.
             with_timeout(delete_recursive(&other, &path)).await.unwrap();
-            assert_eq!(with_timeout(theirs.put(b"two")).await.unwrap(), Put::Done);
+            with_timeout(theirs.put(b"two")).await.unwrap();
             line.mend();
             wait_until(|| client.session().is_some_and(|now| Some(now) != session)).await;
 
@@ -138,9 +140,9 @@ pub async fn a_full_queue_refuses_items_or_delays_them(context: TestContext) {
     assert!(queue.is_empty().await.unwrap());
     let refusing = queue.clone().limit(2, WhenFull::Refuse);
     for _ in 0..2 {
-        assert_eq!(refusing.put(b"in").await.unwrap(), Put::Done);
+        refusing.put(b"in").await.unwrap();
     }
-    assert_eq!(refusing.put(b"out").await.unwrap(), Put::Full);
+    assert_not_applied(refusing.put(b"out").await, ErrorKind::QueueFull);
     let waiting = context.spawn({
         let queue = queue.clone().limit(2, WhenFull::Wait);
         async move { queue.put(b"in the end").await.unwrap() }
@@ -148,7 +150,7 @@ pub async fn a_full_queue_refuses_items_or_delays_them(context: TestContext) {
 
     assert_eq!(text(queue.take().await.unwrap()), "in");
 
-    assert_eq!(with_timeout(waiting).await, Put::Done);
+    with_timeout(waiting).await;
     assert_eq!(queue.len().await.unwrap(), 2);
 }
 
@@ -160,12 +162,12 @@ pub async fn urgent_items_overtake_and_equal_ones_keep_their_order(context: Test
         let queue = PriorityQueue::new(&client, &format!("/queues/urgent-{number}")).unwrap().layout(layout);
         // A lower number is more urgent.
         for (priority, data) in [(7, "c"), (5, "a"), (5, "b")] {
-            assert_eq!(queue.put(priority, data.as_bytes()).await.unwrap(), Put::Done);
+            queue.put(priority, data.as_bytes()).await.unwrap();
         }
         let first = queue.take().await.unwrap().into_item();
         assert_eq!(first.data(), "a");
         assert_eq!(first.priority(), Some(5));
-        assert_eq!(queue.put(0, b"fire").await.unwrap(), Put::Done);
+        queue.put(0, b"fire").await.unwrap();
         for expected in ["fire", "b", "c"] {
             assert_eq!(text(queue.take().await.unwrap()), expected, "{layout:?}");
         }
@@ -178,7 +180,7 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
     let at = |millis| SystemTime::UNIX_EPOCH + Duration::from_millis(millis);
     let clock = now.clone();
     let queue = DelayQueue::new(&client, "/queues/delay", move || at(clock.load(Ordering::Relaxed))).unwrap();
-    assert_eq!(queue.put(at(3_600_000), b"in an hour").await.unwrap(), Put::Done);
+    queue.put(at(3_600_000), b"in an hour").await.unwrap();
     // The name contains the due time in milliseconds: 3,600,000 is 0x36EE80.
     assert_eq!(child_names(&client, "/queues/delay").await, ["queue-|0036EE80|0000000000"]);
     assert_eq!(queue.try_take().await.unwrap(), None);
@@ -189,7 +191,7 @@ pub async fn delayed_items_are_taken_when_due_and_earlier_ones_shorten_the_wait(
         async move { queue.take().await.unwrap() }
     });
     // This item is due in 20 ms, so the consumer must not sleep for the whole hour.
-    assert_eq!(queue.put(at(1_020), b"at once").await.unwrap(), Put::Done);
+    queue.put(at(1_020), b"at once").await.unwrap();
     now.store(1_020, Ordering::Relaxed);
     assert_eq!(text(with_timeout(waiting).await), "at once");
 
@@ -207,8 +209,8 @@ pub async fn numbers_of_existing_entries_are_skipped(context: TestContext) {
     }
     let queue = Queue::new(&client, "/numbered").unwrap().layout(QueueLayout::Curator);
 
-    assert_eq!(with_timeout(queue.put(b"new")).await.unwrap(), Put::Done);
-    assert_eq!(with_timeout(queue.put(b"newer")).await.unwrap(), Put::Done);
+    with_timeout(queue.put(b"new")).await.unwrap();
+    with_timeout(queue.put(b"newer")).await.unwrap();
 
     let left = child_names(&client, "/numbered").await;
     assert_eq!(left.len(), 4, "{left:?}");
@@ -225,7 +227,7 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
         let layout = LAYOUTS[lost_write % LAYOUTS.len()];
         let queue = Queue::new(&client, &path).unwrap().layout(layout).exact();
         for data in ["one", "two"] {
-            assert_eq!(with_timeout(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
+            with_timeout(queue.put(data.as_bytes())).await.unwrap();
         }
         assert_eq!(Queue::new(&witness, &path).unwrap().layout(layout).len().await.unwrap(), 2);
         for data in ["one", "two"] {
@@ -243,7 +245,7 @@ pub async fn whichever_reply_is_lost_an_item_is_put_once_and_taken_once(context:
 pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(context: TestContext) {
     struct Case {
         layout: QueueLayout,
-        put: Put,
+        is_put_certain: bool,
         is_take_certain: bool,
     }
     losing_replies(&context, async |client, path, lost_write| {
@@ -251,14 +253,19 @@ pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(c
         let case = match lost_write {
             // The put's reply is lost. Names in this layout have no GUID, so the client cannot
             // recognize its item.
-            0 => Case { layout: QueueLayout::Simple, put: Put::Unknown, is_take_certain: true },
+            0 => Case { layout: QueueLayout::Simple, is_put_certain: false, is_take_certain: true },
             // The take's reply is lost. The client cannot tell which consumer deleted the item.
-            1 => Case { layout: QueueLayout::Native, put: Put::Done, is_take_certain: false },
+            1 => Case { layout: QueueLayout::Native, is_put_certain: true, is_take_certain: false },
             // No reply is lost.
-            _ => Case { layout: QueueLayout::Simple, put: Put::Done, is_take_certain: true },
+            _ => Case { layout: QueueLayout::Simple, is_put_certain: true, is_take_certain: true },
         };
         let queue = Queue::new(&client, &path).unwrap().layout(case.layout);
-        assert_eq!(with_timeout(queue.put(b"data")).await.unwrap(), case.put);
+        let put = with_timeout(queue.put(b"data")).await;
+        if case.is_put_certain {
+            put.unwrap();
+        } else {
+            assert_in_doubt(&put.unwrap_err());
+        }
         let taken = with_timeout(queue.take()).await.unwrap();
         assert_eq!(taken.is_certain(), case.is_take_certain);
         assert_eq!(taken.into_item().data(), "data");
@@ -272,10 +279,10 @@ pub async fn whichever_reply_is_lost_an_unknown_outcome_is_reported_as_unknown(c
 pub async fn an_item_in_doubt_is_found_by_its_name_or_put_again_on_request(context: TestContext) {
     losing_replies(&context, async |client, path, lost_write| {
         let native = Queue::new(&client, &path).unwrap();
-        assert_eq!(with_timeout(native.put(b"native")).await.unwrap(), Put::Done);
+        with_timeout(native.put(b"native")).await.unwrap();
         assert_eq!(native.len().await.unwrap(), 1, "the item must not be duplicated");
         let simple = native.layout(QueueLayout::Simple).put_again();
-        assert_eq!(with_timeout(simple.put(b"simple")).await.unwrap(), Put::Done);
+        with_timeout(simple.put(b"simple")).await.unwrap();
         // Write 1 is the put of `simple`, so losing its reply duplicates that item. The native item
         // is not counted, because its name does not match the simple layout.
         assert_eq!(simple.len().await.unwrap(), if lost_write == 1 { 2 } else { 1 });
@@ -288,13 +295,13 @@ pub async fn the_access_control_list_applies_to_entries_and_created_parents(cont
     let acl = Acl::read_only();
     let queue = Queue::new(&client, "/queue-with-acl").unwrap().acl(&acl);
     // The put creates the queue's node with the read-only ACL, which then forbids adding the item.
-    assert_eq!(error_code(queue.put(b"refused").await), ErrorCode::NoAuth, "the parent must be read-only");
+    assert_not_applied(queue.put(b"refused").await, ErrorKind::Server(ErrorCode::NoAuth));
     assert_eq!(client.get_acl("/queue-with-acl").await.unwrap().0, acl);
 
     // A parent that exists keeps its open ACL, so it accepts an entry.
     client.create("/open", b"").await.unwrap();
     let queue = Queue::new(&client, "/open").unwrap().acl(&acl);
-    assert_eq!(queue.put(b"accepted").await.unwrap(), Put::Done);
+    queue.put(b"accepted").await.unwrap();
     let entries = child_names(&client, "/open").await;
     assert_eq!(entries.len(), 1);
     assert_eq!(client.get_acl(&format!("/open/{}", entries[0])).await.unwrap().0, acl);

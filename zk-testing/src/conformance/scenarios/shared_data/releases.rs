@@ -7,18 +7,21 @@
 
 use bytes::Bytes;
 use zk_proto::{
-    client::Client,
+    client::{Client, ErrorKind},
     code::CreateMode,
-    recipes::{ConfigReleases, FollowedRelease, Outcome, RawSettings, Reason, ReleaseCodec, ReleaseView, Settings},
+    recipes::{ConfigReleases, FollowedRelease, RawSettings, ReleaseCodec, ReleaseView, Settings},
 };
 
-use crate::conformance::{TestContext, losing_replies, wait_for_snapshot, wait_until, with_timeout};
+use crate::conformance::{
+    TestContext, assert_not_applied, losing_replies, wait_for_snapshot, wait_until, with_timeout,
+};
 
 async fn wait_for_release<T: Send + Sync + 'static>(
     subscriber: &FollowedRelease<T>,
     is_met: impl FnMut(&ReleaseView<T>) -> bool,
 ) -> ReleaseView<T> {
-    wait_for_snapshot(subscriber.current(), async |view| subscriber.changed(view).await.unwrap(), is_met).await
+    let loaded = with_timeout(subscriber.ready()).await.unwrap();
+    wait_for_snapshot(loaded, async |view| subscriber.changed(view).await.unwrap(), is_met).await
 }
 
 fn raw_releases(client: &Client, path: &str) -> ConfigReleases<RawSettings> {
@@ -31,7 +34,7 @@ fn settings(count: usize, data: &str) -> Settings {
 }
 
 async fn publish<C: ReleaseCodec>(releases: &ConfigReleases<C>, value: &C::Value) -> String {
-    with_timeout(releases.publish(value)).await.unwrap().applied().unwrap()
+    with_timeout(releases.publish(value)).await.unwrap()
 }
 
 async fn child_count(client: &Client, path: &str) -> usize {
@@ -88,16 +91,16 @@ pub async fn switching_makes_an_earlier_release_current_again(context: TestConte
     let view = wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
     // `switch_after` requires that the pointer is unchanged since `view`, so it succeeds only once.
-    assert_eq!(with_timeout(releases.switch_after(&view, &old)).await.unwrap(), Outcome::Applied(()));
+    with_timeout(releases.switch_after(&view, &old)).await.unwrap();
     let back = wait_for_release(&subscriber, |view| view.name() == Some(&old)).await;
     assert_eq!(back.value(), Some(&settings(2, "old")));
-    assert_eq!(with_timeout(releases.switch_after(&view, &new)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
-    assert_eq!(with_timeout(releases.switch_to(&new)).await.unwrap(), Outcome::Applied(()));
+    assert_not_applied(with_timeout(releases.switch_after(&view, &new)).await, ErrorKind::Declined);
+    with_timeout(releases.switch_to(&new)).await.unwrap();
     wait_for_release(&subscriber, |view| view.name() == Some(&new)).await;
 
     // A malformed name, and a well-formed one (number and unique id) that was never published.
     for missing in ["nothing", "0000000099-0123456789abcdef0123456789abcdef"] {
-        assert_eq!(with_timeout(releases.switch_to(missing)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+        assert_not_applied(with_timeout(releases.switch_to(missing)).await, ErrorKind::Declined);
     }
 }
 
@@ -109,7 +112,7 @@ pub async fn old_releases_are_deleted_but_not_the_current_one(context: TestConte
         names.push(publish(&releases, &settings(2, &number.to_string())).await);
     }
     client.create("/config/releases/notes", b"somebody else's").await.unwrap();
-    assert_eq!(with_timeout(releases.switch_to(&names[0])).await.unwrap(), Outcome::Applied(()));
+    with_timeout(releases.switch_to(&names[0])).await.unwrap();
 
     // Keeps the two newest releases, the current one, and `notes`, which is not a release. `prune`
     // returns how many it has deleted: here `names[1]` and `names[2]`.
@@ -143,11 +146,11 @@ pub async fn an_incomplete_release_is_not_deleted_while_its_writer_is_connected(
     writer.create(&format!("{release}/half"), b"1").await.unwrap();
 
     assert_eq!(with_timeout(releases.prune()).await.unwrap(), 0);
-    assert_eq!(with_timeout(releases.switch_to(name)).await.unwrap(), Outcome::NotApplied(Reason::Declined));
+    assert_not_applied(with_timeout(releases.switch_to(name)).await, ErrorKind::Declined);
     assert!(client.exists(&release).await.unwrap().is_some());
 
     // Closing the session deletes the ephemeral marker, so the release now counts as abandoned.
-    with_timeout(writer.close()).await;
+    with_timeout(writer.close()).await.unwrap();
     assert_eq!(with_timeout(releases.prune()).await.unwrap(), 1);
     assert!(client.exists(&release).await.unwrap().is_none());
 }
@@ -208,7 +211,7 @@ pub async fn whichever_reply_is_lost_a_release_is_published_once(context: TestCo
         let large = publish(&releases, &settings(5, "large")).await;
         let view = wait_for_release(&subscriber, |view| view.name() == Some(&large)).await;
         assert_eq!(view.value(), Some(&settings(5, "large")));
-        assert_eq!(with_timeout(releases.switch_to(&small)).await.unwrap(), Outcome::Applied(()));
+        with_timeout(releases.switch_to(&small)).await.unwrap();
         let view = wait_for_release(&subscriber, |view| view.name() == Some(&small)).await;
         assert_eq!(view.value(), Some(&settings(1, "small")));
 

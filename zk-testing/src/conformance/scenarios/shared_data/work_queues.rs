@@ -8,14 +8,15 @@
 use std::time::Duration;
 
 use zk_proto::{
-    client::Client,
+    client::{Client, ErrorKind},
     code::{ErrorCode, OpCode},
-    recipes::{Delivery, IdQueue, LockStatus, Loss, Put, Settled, WorkLayout, WorkQueue},
+    recipes::{Delivery, IdQueue, LockStatus, Loss, WorkLayout, WorkQueue},
     session::State,
 };
 
 use crate::conformance::{
-    TestContext, assert_persistent, child_names, is_suspended, wait_for_children, wait_for_state, with_timeout,
+    TestContext, assert_not_applied, assert_persistent, child_names, is_suspended, wait_for_children, wait_for_state,
+    with_timeout,
 };
 
 const LAYOUTS: [WorkLayout; 4] =
@@ -28,7 +29,7 @@ fn text(delivery: &Delivery) -> String {
 async fn queue_with_items(client: &Client, path: &str, items: &[&str]) -> WorkQueue {
     let queue = WorkQueue::new(client, path).unwrap();
     for item in items {
-        assert_eq!(with_timeout(queue.put(item.as_bytes())).await.unwrap(), Put::Done);
+        with_timeout(queue.put(item.as_bytes())).await.unwrap();
     }
     queue
 }
@@ -39,7 +40,7 @@ pub async fn an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged(co
         let queue = WorkQueue::new(&client, &format!("/work/one-{number}")).unwrap().layout(layout);
         assert!(with_timeout(queue.try_take()).await.unwrap().is_none(), "the parent node does not exist yet");
         for data in ["one", "two"] {
-            assert_eq!(with_timeout(queue.put(data.as_bytes())).await.unwrap(), Put::Done);
+            with_timeout(queue.put(data.as_bytes())).await.unwrap();
         }
 
         let one = with_timeout(queue.take()).await.unwrap();
@@ -51,8 +52,8 @@ pub async fn an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged(co
         assert_eq!(one.status(), LockStatus::Held);
         assert_eq!(one.session(), client.session().unwrap());
 
-        assert_eq!(with_timeout(one.ack()).await.unwrap(), Settled::Done);
-        assert_eq!(with_timeout(two.ack()).await.unwrap(), Settled::Done);
+        with_timeout(one.ack()).await.unwrap();
+        with_timeout(two.ack()).await.unwrap();
         assert_eq!(queue.len().await.unwrap(), 0);
         assert!(with_timeout(queue.take_timeout(Duration::from_millis(50))).await.unwrap().is_none());
     }
@@ -61,12 +62,12 @@ pub async fn an_item_is_delivered_to_one_worker_and_deleted_when_acknowledged(co
 pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestContext) {
     let client = context.client().await;
     let kazoo = WorkQueue::new(&client, "/kazoo").unwrap().layout(WorkLayout::Kazoo);
-    assert_eq!(kazoo.put_with_priority(3, b"hello").await.unwrap(), Put::Done);
+    kazoo.put_with_priority(3, b"hello").await.unwrap();
     let delivery = with_timeout(kazoo.take()).await.unwrap();
     assert_eq!(child_names(&client, "/kazoo/entries").await, ["entry-003-0000000000"]);
     assert_eq!(child_names(&client, "/kazoo/taken").await, ["entry-003-0000000000"]);
     assert_eq!(delivery.item().priority(), Some(3));
-    assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
+    with_timeout(delivery.ack()).await.unwrap();
     // A waiting kazoo worker fails if the server deletes one of these nodes.
     assert_persistent(&context, &client, &["/kazoo/entries", "/kazoo/taken"]).await;
     client.delete("/kazoo/entries").await.unwrap();
@@ -77,18 +78,18 @@ pub async fn entries_and_claims_have_the_names_of_other_libraries(context: TestC
     // Setting the layout again must not reset the path of the claims.
     let curator = curator.claims_below("/curator-locks").unwrap().layout(WorkLayout::Curator);
     // An empty batch creates no node, so the next one still gets sequence number 0.
-    assert_eq!(curator.put_all(&[]).await.unwrap(), Put::Done);
-    assert_eq!(curator.put_all(&[b"a", b"b"]).await.unwrap(), Put::Done);
+    curator.put_all(&[]).await.unwrap();
+    curator.put_all(&[b"a", b"b"]).await.unwrap();
     let data = client.get_data("/curator/queue-0000000000").await.unwrap().0;
     // Curator's format: a four-byte version; `01`, length and bytes for each part; `02` at the end.
     assert_eq!(&data[..], b"\x00\x01\x00\x01\x01\x00\x00\x00\x01a\x01\x00\x00\x00\x01b\x02");
     let delivery = with_timeout(curator.take()).await.unwrap();
     assert_eq!(child_names(&client, "/curator-locks").await, ["queue-0000000000"]);
     assert_eq!(delivery.item().parts(), ["a", "b"]);
-    assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
+    with_timeout(delivery.ack()).await.unwrap();
 
     let ids = IdQueue::new(&client, "/ids").unwrap();
-    assert_eq!(ids.put("a/b", b"").await.unwrap(), Put::Done);
+    ids.put("a/b", b"").await.unwrap();
     // The id is part of the node's name, so its `/` becomes `_`.
     assert_eq!(child_names(&client, "/ids").await, ["queue-|a_b|0000000000"]);
 }
@@ -113,12 +114,12 @@ pub async fn items_of_a_crashed_worker_are_delivered_to_another(context: TestCon
     // the claim. The reported cause is therefore the expiry, not that timer.
     assert_eq!(with_timeout(first_delivery.lost()).await, Loss::SessionOver);
     wait_for_state(&mut states, |state| matches!(state, State::Connected { resumed: false, .. })).await;
-    assert_eq!(with_timeout(first_delivery.ack()).await.unwrap(), Settled::ClaimLost);
+    assert_not_applied(with_timeout(first_delivery.ack()).await, ErrorKind::NotHeld);
     assert!(
         witness.exists(redelivery.item().path()).await.unwrap().is_some(),
         "the late `ack` must not delete the item"
     );
-    assert_eq!(with_timeout(redelivery.ack()).await.unwrap(), Settled::Done);
+    with_timeout(redelivery.ack()).await.unwrap();
 }
 
 /// A second worker claims the item under the same node name as the first, so the existence of that
@@ -137,16 +138,13 @@ pub async fn a_claim_is_lost_when_another_client_deletes_it(context: TestContext
     let redelivery = with_timeout(WorkQueue::new(&other, "/work/claim").unwrap().divert_after(9).take()).await.unwrap();
     assert_eq!(redelivery.count(), Some(2));
     assert_eq!(redelivery.claim(), first_delivery.claim(), "the claims have the same name");
-    assert_eq!(
-        with_timeout(first_delivery.ack()).await.unwrap(),
-        Settled::ClaimLost,
-        "`ack` must detect the second claim"
-    );
+    // `ack` must detect the second claim.
+    assert_not_applied(with_timeout(first_delivery.ack()).await, ErrorKind::NotHeld);
     // The late acknowledgement must not delete the second claim. The `sync` waits for any delete
     // that the first client has queued.
     with_timeout(client.sync("/")).await.unwrap();
     assert_eq!(redelivery.status(), LockStatus::Held);
-    assert_eq!(with_timeout(redelivery.ack()).await.unwrap(), Settled::Done);
+    with_timeout(redelivery.ack()).await.unwrap();
 }
 
 pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext) {
@@ -155,7 +153,7 @@ pub async fn an_item_is_gone_when_another_client_deletes_it(context: TestContext
     let delivery = with_timeout(queue.take()).await.unwrap();
     // A plain delete bypasses the queue, so it stands in for another client's.
     client.delete(delivery.item().path()).await.unwrap();
-    assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Gone);
+    assert_not_applied(with_timeout(delivery.ack()).await, ErrorKind::NotHeld);
     // Waits until the claim is deleted, which must happen even though the item was gone.
     wait_for_children(&client, "/work/gone/taken", 0).await;
 }
@@ -170,19 +168,19 @@ pub async fn an_acknowledgement_does_not_delete_another_item_of_the_same_name(co
         if let Some(max_claims) = max_claims {
             queue = queue.divert_after(max_claims);
         }
-        assert_eq!(queue.put(b"one").await.unwrap(), Put::Done);
+        queue.put(b"one").await.unwrap();
         let delivery = with_timeout(queue.take()).await.unwrap();
         // Deleting the queue's node resets the sequence numbers, so "two" gets the name of "one".
         client.delete(delivery.item().path()).await.unwrap();
         client.delete(&path).await.unwrap();
-        assert_eq!(queue.put(b"two").await.unwrap(), Put::Done);
+        queue.put(b"two").await.unwrap();
         assert!(client.exists(delivery.item().path()).await.unwrap().is_some());
 
-        assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Gone, "{max_claims:?}");
+        assert_not_applied(with_timeout(delivery.ack()).await, ErrorKind::NotHeld);
 
         let next = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&next), "two");
-        assert_eq!(with_timeout(next.ack()).await.unwrap(), Settled::Done);
+        with_timeout(next.ack()).await.unwrap();
     }
 }
 
@@ -202,11 +200,11 @@ pub async fn a_returned_item_keeps_its_place_or_goes_to_the_end(context: TestCon
 
     let redelivery = with_timeout(queue.take()).await.unwrap();
     assert_eq!(text(&redelivery), "one");
-    assert_eq!(with_timeout(redelivery.requeue_at_tail()).await.unwrap(), Settled::Done);
+    with_timeout(redelivery.requeue_at_tail()).await.unwrap();
     for expected in ["two", "one"] {
         let delivery = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&delivery), expected);
-        assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
+        with_timeout(delivery.ack()).await.unwrap();
     }
 }
 
@@ -215,7 +213,7 @@ pub async fn an_item_claimed_too_often_becomes_a_dead_letter(context: TestContex
     for (number, layout) in LAYOUTS.into_iter().enumerate() {
         let queue = WorkQueue::new(&client, &format!("/work/poison-{number}")).unwrap().layout(layout).divert_after(2);
         for data in ["poison", "fine"] {
-            assert_eq!(queue.put(data.as_bytes()).await.unwrap(), Put::Done);
+            queue.put(data.as_bytes()).await.unwrap();
         }
         for count in 1..=2 {
             let delivery = with_timeout(queue.take()).await.unwrap();
@@ -232,8 +230,8 @@ pub async fn an_item_claimed_too_often_becomes_a_dead_letter(context: TestContex
         assert_eq!(text(&dead), "poison");
         // The dead-letter queue has no `divert_after`, so it does not count claims.
         assert_eq!(dead.count(), None);
-        assert_eq!(with_timeout(dead.ack()).await.unwrap(), Settled::Done);
-        assert_eq!(with_timeout(next.ack()).await.unwrap(), Settled::Done);
+        with_timeout(dead.ack()).await.unwrap();
+        with_timeout(next.ack()).await.unwrap();
     }
 }
 
@@ -241,7 +239,7 @@ pub async fn an_item_is_removed_by_its_id_unless_it_is_claimed(context: TestCont
     let client = context.client().await;
     let queue = IdQueue::new(&client, "/work/ids").unwrap();
     for (id, data) in [("a", "one"), ("b", "two"), ("a", "three")] {
-        assert_eq!(queue.put(id, data.as_bytes()).await.unwrap(), Put::Done);
+        queue.put(id, data.as_bytes()).await.unwrap();
     }
     let first = with_timeout(queue.take()).await.unwrap();
     assert_eq!(text(&first), "one");
@@ -249,13 +247,13 @@ pub async fn an_item_is_removed_by_its_id_unless_it_is_claimed(context: TestCont
 
     assert_eq!(with_timeout(queue.remove("a")).await.unwrap(), 1, "the claimed item must not be removed");
     assert_eq!(with_timeout(queue.remove("none")).await.unwrap(), 0);
-    assert_eq!(with_timeout(first.requeue_at_tail()).await.unwrap(), Settled::Done);
+    with_timeout(first.requeue_at_tail()).await.unwrap();
 
     for (id, expected) in [("b", "two"), ("a", "one")] {
         let delivery = with_timeout(queue.take()).await.unwrap();
         assert_eq!(text(&delivery), expected);
         assert_eq!(delivery.item().key(), Some(id), "it keeps its id");
-        assert_eq!(with_timeout(delivery.ack()).await.unwrap(), Settled::Done);
+        with_timeout(delivery.ack()).await.unwrap();
     }
     assert!(queue.is_empty().await.unwrap());
 }
@@ -281,7 +279,7 @@ pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestCo
     let (server, client) = context.test_server_and_client().await;
     let queue = IdQueue::new(&client, "/long").unwrap();
     for number in 0..ENTRIES {
-        assert_eq!(with_timeout(queue.put(&number.to_string(), b"")).await.unwrap(), Put::Done);
+        with_timeout(queue.put(&number.to_string(), b"")).await.unwrap();
     }
     // The first call finds that the queue is long, and the second one begins to cache the child
     // list.
@@ -302,7 +300,7 @@ pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestCo
     assert_eq!(list_requests(), before);
     // The cached list also picks up the items of other clients.
     let other = context.connect(&server.address().to_string()).await;
-    assert_eq!(IdQueue::new(&other, "/long").unwrap().put("late", b"").await.unwrap(), Put::Done);
+    IdQueue::new(&other, "/long").unwrap().put("late", b"").await.unwrap();
     assert_eq!(with_timeout(queue.remove("late")).await.unwrap(), 1);
     // Of the original items, ids 1 to 39 were removed.
     assert_eq!(queue.len().await.unwrap(), ENTRIES - 39);

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 
 use zk_proto::{
     AuthInfo,
-    client::{Client, Watcher},
+    client::{Client, OneShotWatcher, Watcher},
     code::AddWatchMode::{Persistent, PersistentRecursive},
     record::Acl,
     session::WatchedEventKind::{self, NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
-use crate::conformance::{TestContext, events_so_far, next_event, with_timeout};
+use crate::conformance::{TestContext, event_so_far, events_so_far, next_event, with_timeout};
 
 #[track_caller]
 fn assert_events<const N: usize>(watcher: &mut Watcher, expected: [(WatchedEventKind, &str); N]) {
@@ -29,7 +29,7 @@ pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: Tes
     client.create("/nodes", b"").await.unwrap();
     client.create("/node/a", b"").await.unwrap();
     // This child watch causes a `NodeChildrenChanged`, which must not reach `recursive`.
-    let (_, _, mut children) = client.get_children("/node/a").watch().await.unwrap();
+    let (_, _, children) = client.get_children("/node/a").watch().await.unwrap();
     client.create("/node/a/b", b"").await.unwrap();
     client.set_data("/node/a/b", b"").await.unwrap();
     client.delete("/node/a/b").await.unwrap();
@@ -46,7 +46,7 @@ pub async fn a_recursive_watch_reports_every_descendant_and_no_list(context: Tes
             (NodeDataChanged, "/node"),
         ],
     );
-    assert_events(&mut children, [(NodeChildrenChanged, "/node/a")]);
+    assert_eq!(event_so_far(children.changed()), Some((NodeChildrenChanged, "/node/a".to_string())));
 }
 
 pub async fn nested_recursive_watches_each_report_everything(context: TestContext) {
@@ -75,15 +75,15 @@ pub async fn a_persistent_watch_stays_when_one_shot_ones_on_its_path_fire(contex
     let mut persistent = client.add_watch("/node", Persistent).await.unwrap();
 
     for _ in 0..3 {
-        let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
-        let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
+        let (_, _, data) = client.get_data("/node").watch().await.unwrap();
+        let (_, _, children) = client.get_children("/node").watch().await.unwrap();
         let (path, _) = client.create("/node/child-", b"").sequential().await.unwrap();
         client.set_data("/node", b"").await.unwrap();
         client.set_data("/node", b"").await.unwrap();
         client.delete(&path).await.unwrap();
 
-        assert_events(&mut data, [(NodeDataChanged, "/node")]);
-        assert_events(&mut children, [(NodeChildrenChanged, "/node")]);
+        assert_eq!(event_so_far(data.changed()), Some((NodeDataChanged, "/node".to_string())));
+        assert_eq!(event_so_far(children.changed()), Some((NodeChildrenChanged, "/node".to_string())));
         assert_events(
             &mut persistent,
             [
@@ -101,7 +101,7 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
     client.create("/node", b"").await.unwrap();
     let mut recursive = client.add_watch("/node", PersistentRecursive).await.unwrap();
 
-    let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
+    let (_, _, data) = client.get_data("/node").watch().await.unwrap();
     // A one-shot watch that is dropped before it fires must not disturb the other two.
     let (_, exists) = client.exists("/node").watch().await.unwrap();
     drop(exists);
@@ -109,7 +109,7 @@ pub async fn a_recursive_watch_stays_when_one_shot_ones_on_its_path_fire(context
     client.set_data("/node", b"").await.unwrap();
     client.create("/node/child", b"").await.unwrap();
 
-    assert_events(&mut data, [(NodeDataChanged, "/node")]);
+    assert_eq!(event_so_far(data.changed()), Some((NodeDataChanged, "/node".to_string())));
     let expected = [(NodeDataChanged, "/node"), (NodeDataChanged, "/node"), (NodeCreated, "/node/child")];
     assert_events(&mut recursive, expected);
 }
@@ -128,21 +128,21 @@ pub async fn a_recursive_watch_takes_no_hidden_child_from_a_watch_on_the_list(co
     {
         client.create("/a", b"").await.unwrap();
         let recursive = client.add_watch("/a", PersistentRecursive).await.unwrap();
-        let mut child_watches = ChildWatches::set(&client, "/a").await;
+        let child_watches = ChildWatches::set(&client, "/a").await;
         child_watches.assert_hidden_children_fire(&other, "/a").await;
         drop(recursive);
     }
 
     // The recursive watch is set last.
     client.create("/b", b"").await.unwrap();
-    let mut child_watches = ChildWatches::set(&client, "/b").await;
+    let child_watches = ChildWatches::set(&client, "/b").await;
     let _recursive = client.add_watch("/b", PersistentRecursive).await.unwrap();
     child_watches.assert_hidden_children_fire(&other, "/b").await;
 }
 
 struct ChildWatches {
     persistent: Watcher,
-    one_shot: Watcher,
+    one_shot: OneShotWatcher,
 }
 
 impl ChildWatches {
@@ -154,12 +154,12 @@ impl ChildWatches {
 
     /// Creates three children that only `creator` may read. The persistent watch must fire for
     /// each, and the one-shot watch for the first.
-    async fn assert_hidden_children_fire(&mut self, creator: &Client, node: &str) {
+    async fn assert_hidden_children_fire(mut self, creator: &Client, node: &str) {
         for number in 0..3 {
             creator.create(&format!("{node}/hidden-{number}"), b"").acl(&Acl::creator_all()).await.unwrap();
-            assert_eq!(next_event(&mut self.persistent).await, (NodeChildrenChanged, node.to_string()));
+            assert_eq!(next_event(self.persistent.recv()).await, (NodeChildrenChanged, node.to_string()));
         }
-        assert_eq!(next_event(&mut self.one_shot).await, (NodeChildrenChanged, node.to_string()));
+        assert_eq!(next_event(self.one_shot.changed()).await, (NodeChildrenChanged, node.to_string()));
     }
 }
 

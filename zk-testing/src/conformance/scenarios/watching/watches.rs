@@ -1,8 +1,10 @@
 //! Conformance scenarios for one-shot watches, and for removing a watch from the server when its
-//! last [`Watcher`] is dropped.
+//! last watcher is dropped.
+
+use std::pin::Pin;
 
 use zk_proto::{
-    client::{Client, Error, WatchEnd, Watcher},
+    client::{Client, Error},
     code::{
         AddWatchMode::{Persistent, PersistentRecursive},
         ErrorCode, WatcherType,
@@ -11,24 +13,18 @@ use zk_proto::{
     session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
 };
 
-use crate::conformance::{TestContext, error_code, events_so_far, with_timeout};
+use crate::conformance::{EventFuture, TestContext, error_code, event_so_far, with_timeout};
 
-/// Asserts that a one-shot watcher has ended, because it has already delivered its event.
-async fn assert_fired(mut watcher: Watcher) {
-    assert_eq!(with_timeout(watcher.changed()).await, Err(WatchEnd::Fired));
-    assert_eq!(with_timeout(watcher.next()).await, None);
-}
-
-pub async fn every_one_shot_watch_fires_once(context: TestContext) {
+pub async fn every_one_shot_watch_reports_the_first_change(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
-    let (_, _, mut data) = client.get_data("/node").watch().await.unwrap();
-    let (found, mut present) = client.exists("/node").watch().await.unwrap();
-    let (missing, mut absent) = client.exists("/later").watch().await.unwrap();
-    let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
+    let (_, _, data) = client.get_data("/node").watch().await.unwrap();
+    let (found, present) = client.exists("/node").watch().await.unwrap();
+    let (missing, absent) = client.exists("/later").watch().await.unwrap();
+    let (_, _, children) = client.get_children("/node").watch().await.unwrap();
     assert!(found.is_some() && missing.is_none());
 
-    // Make two changes for each watch, so that a second event would show.
+    // Make two changes for each watch, of which it must report the first.
     for version in 0..2 {
         client.set_data("/node", b"").version(version).await.unwrap();
         client.create(&format!("/node/{version}"), b"").await.unwrap();
@@ -36,13 +32,10 @@ pub async fn every_one_shot_watch_fires_once(context: TestContext) {
     client.create("/later", b"").await.unwrap();
     client.delete("/later").await.unwrap();
 
-    assert_eq!(events_so_far(&mut data), [(NodeDataChanged, "/node".to_string())]);
-    assert_eq!(events_so_far(&mut present), [(NodeDataChanged, "/node".to_string())]);
-    assert_eq!(events_so_far(&mut absent), [(NodeCreated, "/later".to_string())]);
-    assert_eq!(events_so_far(&mut children), [(NodeChildrenChanged, "/node".to_string())]);
-    for watcher in [data, present, absent, children] {
-        assert_fired(watcher).await;
-    }
+    assert_eq!(event_so_far(data.changed()), Some((NodeDataChanged, "/node".to_string())));
+    assert_eq!(event_so_far(present.changed()), Some((NodeDataChanged, "/node".to_string())));
+    assert_eq!(event_so_far(absent.changed()), Some((NodeCreated, "/later".to_string())));
+    assert_eq!(event_so_far(children.changed()), Some((NodeChildrenChanged, "/node".to_string())));
 }
 
 pub async fn deletion_fires_every_one_shot_watch_of_the_node(context: TestContext) {
@@ -51,15 +44,14 @@ pub async fn deletion_fires_every_one_shot_watch_of_the_node(context: TestContex
     let (_, _, data) = client.get_data("/node").watch().await.unwrap();
     let (_, exists) = client.exists("/node").watch().await.unwrap();
     let (_, _, children) = client.get_children("/node").watch().await.unwrap();
-    let (_, _, mut parent) = client.get_children("/").watch().await.unwrap();
+    let (_, _, parent) = client.get_children("/").watch().await.unwrap();
 
     client.delete("/node").await.unwrap();
 
-    for mut watcher in [data, exists, children] {
-        assert_eq!(events_so_far(&mut watcher), [(NodeDeleted, "/node".to_string())]);
-        assert_fired(watcher).await;
+    for watcher in [data, exists, children] {
+        assert_eq!(event_so_far(watcher.changed()), Some((NodeDeleted, "/node".to_string())));
     }
-    assert_eq!(events_so_far(&mut parent), [(NodeChildrenChanged, "/".to_string())]);
+    assert_eq!(event_so_far(parent.changed()), Some((NodeChildrenChanged, "/".to_string())));
 }
 
 pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_it(context: TestContext) {
@@ -77,11 +69,11 @@ pub async fn the_event_of_another_clients_write_comes_before_a_reply_that_shows_
 
     let mut version = 0;
     while version < WRITES {
-        let (_, stat, mut watcher) = reader.get_data("/node").watch().await.unwrap();
+        let (_, stat, watcher) = reader.get_data("/node").watch().await.unwrap();
         version = stat.version;
         let (_, later) = reader.get_data("/node").await.unwrap();
         // If the second read shows a newer version, the watch of the first must already have fired.
-        let is_reported = !events_so_far(&mut watcher).is_empty();
+        let is_reported = event_so_far(watcher.changed()).is_some();
         assert!(
             is_reported || later.version == version,
             "read version {}, but the watch set at version {version} has not fired",
@@ -106,14 +98,14 @@ async fn has_watch(client: &Client, path: &str, watcher_type: WatcherType) -> bo
 pub async fn the_watch_of_a_dropped_watcher_is_removed(context: TestContext) {
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
-    let watchers = [
+    let watchers = (
         client.get_data("/node").watch().await.unwrap().2,
         client.exists("/node").watch().await.unwrap().1,
         client.exists("/missing").watch().await.unwrap().1,
         client.get_children("/node").watch().await.unwrap().2,
         client.add_watch("/kept", Persistent).await.unwrap(),
         client.add_watch("/tree", PersistentRecursive).await.unwrap(),
-    ];
+    );
     let paths = ["/node", "/missing", "/kept", "/tree"];
     let session = client.session().unwrap();
     for path in paths {
@@ -137,14 +129,14 @@ pub async fn only_the_kind_of_watch_without_a_watcher_is_removed(context: TestCo
     let client = context.client().await;
     client.create("/node", b"").await.unwrap();
     let (_, _, data) = client.get_data("/node").watch().await.unwrap();
-    let (_, _, mut children) = client.get_children("/node").watch().await.unwrap();
+    let (_, _, children) = client.get_children("/node").watch().await.unwrap();
 
     drop(data);
 
     assert!(!has_watch(&client, "/node", WatcherType::Data).await);
     assert!(has_watch(&client, "/node", WatcherType::Children).await);
     client.create("/node/child", b"").await.unwrap();
-    assert_eq!(events_so_far(&mut children).len(), 1);
+    assert!(event_so_far(children.changed()).is_some());
 }
 
 /// Each round sets four kinds of watch on one node, and drops three of the watchers. The client's
@@ -156,10 +148,15 @@ pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestCont
     for round in 0..50 {
         let (_, _, data) = client.get_data("/node").watch().await.unwrap();
         let (_, _, children) = client.get_children("/node").watch().await.unwrap();
-        let persistent = client.add_watch("/node", Persistent).await.unwrap();
-        let tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
+        let mut persistent = client.add_watch("/node", Persistent).await.unwrap();
+        let mut tree = client.add_watch("/node", PersistentRecursive).await.unwrap();
         // The rotation varies which watcher is kept, and the order in which the others are dropped.
-        let mut all = [data, children, persistent, tree];
+        let mut all: [Pin<Box<dyn EventFuture>>; 4] = [
+            Box::pin(data.changed()),
+            Box::pin(children.changed()),
+            Box::pin(async move { persistent.recv().await }),
+            Box::pin(async move { tree.recv().await }),
+        ];
         all.rotate_left(round % 4);
         let [stays, rest @ ..] = all;
         drop(rest);
@@ -170,7 +167,7 @@ pub async fn watchers_that_come_and_go_leave_the_right_watches(context: TestCont
         client.set_data("/node", b"").await.unwrap();
         client.delete("/node").await.unwrap();
         client.create("/node", b"").await.unwrap();
-        assert!(!events_so_far(&mut kept[0]).is_empty(), "round {round}");
+        assert!(event_so_far(&mut kept[0]).is_some(), "round {round}");
     }
 
     drop(kept);

@@ -13,63 +13,63 @@ use zk_proto::{
     request::Op,
 };
 
-use super::round::{Round, Verdict, applied, check_equal};
+use super::round::{Round, Verdict, check_equal};
 use crate::chaos::client_process::Writes;
 
 pub(super) async fn shared_value(round: &Round) -> Verdict {
     let reader = SharedValue::new(&round.witness, &round.path, Utf8)?;
     let writer = SharedValue::new(&round.actor, &round.path, Utf8)?;
-    applied(writer.set(&"old".to_owned()).await?)?;
+    writer.set(&"old".to_owned()).await?;
     round.linger().await?;
-    round.wait_until(|| reader.current().value().is_some_and(|value| value == "old")).await?;
-    applied(writer.set(&"new".to_owned()).await?)?;
-    round.wait_until(|| reader.current().value().is_some_and(|value| value == "new")).await
+    round.wait_until(|| Ok(reader.current()?.value().is_some_and(|value| value == "old"))).await?;
+    writer.set(&"new".to_owned()).await?;
+    round.wait_until(|| Ok(reader.current()?.value().is_some_and(|value| value == "new"))).await
 }
 
 pub(super) async fn shared_map(round: &Round) -> Verdict {
     let reader = SharedMap::new(&round.witness, &round.path, Utf8)?;
     let writer = SharedMap::new(&round.actor, &round.path, Utf8)?;
-    applied(writer.set("key", &"value".to_owned()).await?)?;
+    writer.set("key", &"value".to_owned()).await?;
     round.linger().await?;
-    round.wait_until(|| reader.current().get("key").is_some_and(|value| value == "value")).await?;
-    applied(writer.remove("key").await?)?;
-    round.wait_until(|| reader.current().get("key").is_none()).await
+    round.wait_until(|| Ok(reader.current()?.get("key")?.is_some_and(|value| value == "value"))).await?;
+    check_equal("the entry was removed", writer.remove("key").await?, true)?;
+    round.wait_until(|| Ok(reader.current()?.get("key")?.is_none())).await
 }
 
 pub(super) async fn releases(round: &Round) -> Verdict {
     let [old, new] = ["old", "new"].map(|text| Settings::from([("key".to_owned(), text.into())]));
     let followed = ConfigReleases::new(&round.witness, &round.path, RawSettings)?.follow()?;
     let releases = ConfigReleases::new(&round.actor, &round.path, RawSettings)?;
-    let old_name = applied(releases.publish(&old).await?)?;
-    applied(releases.publish(&new).await?)?;
+    let old_name = releases.publish(&old).await?;
+    releases.publish(&new).await?;
     round.linger().await?;
-    round.wait_until(|| followed.current().value() == Some(&new)).await?;
-    applied(releases.switch_to(&old_name).await?)?;
-    round.wait_until(|| followed.current().value() == Some(&old)).await
+    round.wait_until(|| Ok(followed.current()?.value() == Some(&new))).await?;
+    releases.switch_to(&old_name).await?;
+    round.wait_until(|| Ok(followed.current()?.value() == Some(&old))).await
 }
 
 pub(super) async fn numbers(round: &Round) -> Verdict {
     let counter = AtomicNumber::new(&round.actor, &round.path)?.effect(Effect::ExactlyOnce);
-    applied(counter.add(7).await?)?;
+    counter.add(7).await?;
     round.linger().await?;
     let number = AtomicNumber::new(&round.witness, &round.path)?;
     check_equal("the number", number.get().await?, 7)?;
     // The allocator may skip ids after a lost reply.
     let id = IdAllocator::new(number, NonZeroU32::MIN).take().await?;
     check_equal("the id is new", id >= 7, true)?;
-    check_equal("the id was reserved", applied(counter.add(1).await?)?.before > id, true)
+    check_equal("the id was reserved", counter.add(1).await?.before > id, true)
 }
 
 pub(super) async fn updates(round: &Round) -> Verdict {
     let from = round.child("from");
     let to = round.child("to");
-    applied(update(&round.actor, &from, |_| Change::set("order")).await?)?;
+    update(&round.actor, &from, |_| Change::set("order")).await?;
     let move_order = async |mut nodes: Transaction| {
         let Some(order) = nodes.read(&from).await? else { return Ok(()) };
         nodes.delete(&from)?;
         nodes.write(&to, order)
     };
-    applied(transact_owned(&round.actor, RetryPolicy::default(), move_order).await?)?;
+    transact_owned(&round.actor, RetryPolicy::default(), move_order).await?;
     round.linger().await?;
     check_equal("the old node", round.witness.exists(&from).await?, None)?;
     check_equal("the moved data", round.witness.get_data(&to).await?.0, "order".into())
@@ -102,12 +102,12 @@ pub(super) async fn caches(round: &Round) -> Verdict {
     let (ephemeral, _) = round.actor.create(&round.child("n-"), b"").ephemeral().sequential().protected().await?;
     round.linger().await?;
     round.actor.set_data(&path, b"new").version(0).idempotent().await?;
-    round.wait_until(|| children.snapshot().iter().any(|(_, node)| node.data == "new")).await?;
-    round.wait_until(|| tree.snapshot().get(&path).is_some_and(|node| node.data == "new")).await?;
+    round.wait_until(|| Ok(children.snapshot()?.get("node")?.is_some_and(|node| node.data == "new"))).await?;
+    round.wait_until(|| Ok(tree.snapshot()?.get(&path)?.is_some_and(|node| node.data == "new"))).await?;
     round.actor.delete(&path).idempotent().await?;
     // The node may have ended with its session.
     delete_recursive(&round.actor, &ephemeral).await?;
-    round.wait_until(|| children.snapshot().is_empty() && tree.snapshot().get(&path).is_none()).await
+    round.wait_until(|| Ok(children.snapshot()?.is_empty() && tree.snapshot()?.get(&path)?.is_none())).await
 }
 
 /// Checks that only default clients create the kinds of node that 3.4 does not know.

@@ -4,8 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use smol::future::try_zip;
 use zk_proto::recipes::{
-    Barrier, DoubleBarrier, LeaderLatch, LeaderObserver, Leased, Lock, MultiLock, MultiTimeLease, RwLock, Semaphore,
-    TimeLease,
+    Barrier, DoubleBarrier, LeaderLatch, LeaderObserver, Lock, MultiLock, MultiTimeLease, RwLock, Semaphore, TimeLease,
 };
 
 use super::round::{Round, Verdict, check_equal};
@@ -56,13 +55,13 @@ pub(super) async fn multi_lock(round: &Round) -> Verdict {
 pub(super) async fn time_leases(round: &Round) -> Verdict {
     let single = |client, holder| TimeLease::new(client, &round.child("single"), holder, SystemTime::now);
     let several = |client, holder| MultiTimeLease::new(client, &round.child("several"), 2, holder, SystemTime::now);
-    let first = single(&round.actor, "actor")?.try_obtain(LEASE_TIME).await?;
-    check_equal("a free lease is obtained", matches!(first, Leased::Obtained { .. }), true)?;
+    let first = single(&round.actor, "actor")?.obtain_now(LEASE_TIME).or_none().await?;
+    check_equal("a free lease is obtained", first.is_some(), true)?;
     let first_slot = several(&round.actor, "actor")?.obtain_now(LEASE_TIME).or_none().await?;
     check_equal("one of two free leases is obtained", first_slot.is_some(), true)?;
     round.linger().await?;
-    let second = single(&round.witness, "witness")?.try_obtain(LEASE_TIME).await?;
-    check_equal("the lease is still held", matches!(second, Leased::Held { .. }), true)?;
+    let second = single(&round.witness, "witness")?.obtain_now(LEASE_TIME).or_none().await?;
+    check_equal("the lease is still held", second.is_none(), true)?;
     let second_slot = several(&round.witness, "witness")?.obtain_now(LEASE_TIME).or_none().await?;
     let free_slot = first_slot.map(|(slot, _)| 1 - slot);
     check_equal("the second holder's lease", second_slot.map(|(slot, _)| slot), free_slot)
@@ -89,15 +88,15 @@ pub(super) async fn double_barrier(round: &Round) -> Verdict {
 
 pub(super) async fn election(round: &Round) -> Verdict {
     let observation = LeaderObserver::new(&round.witness, &round.path)?.observe();
-    let is_observed = |name: &str| observation.leader().is_some_and(|leader| leader.data == name);
-    let leader = LeaderLatch::new(&round.actor, &round.path)?.text("actor").campaign();
-    let term = leader.gained().await?;
+    let is_observed = |name: &str| Ok(observation.leader()?.is_some_and(|leader| leader.data == name));
+    let leader = LeaderLatch::new(&round.actor, &round.path)?.data("actor").campaign();
+    let term = leader.gained().await?.clone();
     round.wait_until(|| is_observed("actor")).await?;
-    let rival = LeaderLatch::new(&round.witness, &round.path)?.text("witness").campaign();
+    let rival = LeaderLatch::new(&round.witness, &round.path)?.data("witness").campaign();
     round.linger().await?;
     let has_rival_led = rival.is_leading();
     round.check_sole_holder(leader.transaction(&term), has_rival_led).await?;
     drop(leader);
-    rival.gained().await?;
+    _ = rival.gained().await?;
     round.wait_until(|| is_observed("witness")).await
 }

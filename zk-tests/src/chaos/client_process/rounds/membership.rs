@@ -12,13 +12,12 @@ const SETTLE_TIME: Duration = Duration::from_millis(100);
 
 pub(super) async fn kept_node(round: &Round) -> Verdict {
     let cache = NodeCache::new(&round.witness, &round.path)?;
-    let kept = KeptNode::new(&round.actor, &round.path)?.data("old").keep();
-    kept.established().await?;
+    let kept = KeptNode::new(&round.actor, &round.path)?.data("old").keep().await?;
     round.linger().await?;
     kept.set_data("new");
-    round.wait_until(|| cache.current().data().is_some_and(|data| data == "new")).await?;
+    round.wait_until(|| Ok(cache.snapshot()?.data().is_some_and(|data| data == "new"))).await?;
     kept.remove().await?;
-    round.wait_until(|| matches!(cache.current().node, NodeState::Absent)).await
+    round.wait_until(|| Ok(matches!(cache.snapshot()?.node, NodeState::Absent))).await
 }
 
 pub(super) async fn group(round: &Round) -> Verdict {
@@ -27,9 +26,13 @@ pub(super) async fn group(round: &Round) -> Verdict {
     membership.joined().await?;
     round.linger().await?;
     membership.set_payload("new");
-    round.wait_until(|| members.snapshot().by_id("actor").any(|member| member.payload == "new")).await?;
+    round
+        .wait_until(|| {
+            Ok(members.snapshot()?.by_id("actor").any(|member| member.payload().is_ok_and(|payload| payload == "new")))
+        })
+        .await?;
     membership.leave().await?;
-    round.wait_until(|| members.snapshot().is_empty()).await
+    round.wait_until(|| Ok(members.snapshot()?.is_empty())).await
 }
 
 pub(super) async fn partitioner(round: &Round) -> Verdict {
@@ -52,7 +55,7 @@ pub(super) async fn discovery(round: &Round) -> Verdict {
     let registration = Discovery::new(&round.actor, &round.path)?.register(&ServiceInstance::new("db", "actor"))?;
     registration.registered().await?;
     round.linger().await?;
-    round.wait_until(|| directory.snapshot().len() == 1).await?;
+    round.wait_until(|| Ok(directory.snapshot()?.iter().collect::<Result<Vec<_>, _>>()?.len() == 1)).await?;
     registration.unregister().await?;
-    round.wait_until(|| directory.snapshot().is_empty()).await
+    round.wait_until(|| Ok(directory.snapshot()?.is_empty())).await
 }

@@ -2,14 +2,18 @@
 
 use std::time::{Duration, SystemTime};
 
-use zk_proto::recipes::{DelayQueue, Delivery, IdQueue, PriorityQueue, Put, Queue, Settled, Taken, WorkQueue};
+use zk_proto::{
+    client::ErrorKind,
+    recipes::{DelayQueue, Delivery, IdQueue, PriorityQueue, Queue, Taken, WorkQueue},
+};
 
 use super::round::{Failure, Round, Verdict, check_equal};
+use crate::chaos::client_process::was_deleted_while_claimed;
 
 pub(super) async fn queue(round: &Round) -> Verdict {
     let producer = Queue::new(&round.actor, &round.path)?.exact();
-    stored(producer.put(b"first").await?)?;
-    stored(producer.put(b"second").await?)?;
+    producer.put(b"first").await?;
+    producer.put(b"second").await?;
     round.linger().await?;
     let consumer = Queue::new(&round.witness, &round.path)?.exact().in_turn();
     check_equal("the number of items", consumer.len().await?, 2)?;
@@ -20,8 +24,8 @@ pub(super) async fn queue(round: &Round) -> Verdict {
 
 pub(super) async fn priority_queue(round: &Round) -> Verdict {
     let producer = PriorityQueue::new(&round.actor, &round.path)?.exact();
-    stored(producer.put(2, b"second").await?)?;
-    stored(producer.put(1, b"first").await?)?;
+    producer.put(2, b"second").await?;
+    producer.put(1, b"first").await?;
     round.linger().await?;
     let consumer = PriorityQueue::new(&round.witness, &round.path)?;
     check_taken(consumer.try_take().await?, Some("first"))?;
@@ -31,8 +35,8 @@ pub(super) async fn priority_queue(round: &Round) -> Verdict {
 pub(super) async fn delay_queue(round: &Round) -> Verdict {
     let now = SystemTime::now();
     let producer = DelayQueue::new(&round.actor, &round.path, move || now)?;
-    stored(producer.put(now + Duration::from_secs(60), b"later").await?)?;
-    stored(producer.put(now - Duration::from_secs(60), b"due").await?)?;
+    producer.put(now + Duration::from_secs(60), b"later").await?;
+    producer.put(now - Duration::from_secs(60), b"due").await?;
     round.linger().await?;
     let consumer = DelayQueue::new(&round.witness, &round.path, move || now)?;
     check_taken(consumer.try_take().await?, Some("due"))?;
@@ -41,7 +45,7 @@ pub(super) async fn delay_queue(round: &Round) -> Verdict {
 
 pub(super) async fn work_queue(round: &Round) -> Verdict {
     let producer = WorkQueue::new(&round.actor, &round.path)?.exact();
-    stored(producer.put(b"job").await?)?;
+    producer.put(b"job").await?;
     let consumer = WorkQueue::new(&round.witness, &round.path)?.divert_after(100);
     work_on(round, consumer.take().await?).await?;
     check_equal("the number of items", consumer.len().await?, 0)
@@ -49,7 +53,7 @@ pub(super) async fn work_queue(round: &Round) -> Verdict {
 
 pub(super) async fn id_queue(round: &Round) -> Verdict {
     let producer = IdQueue::new(&round.actor, &round.path)?.exact();
-    stored(producer.put("id", b"job").await?)?;
+    producer.put("id", b"job").await?;
     let consumer = IdQueue::new(&round.witness, &round.path)?;
     work_on(round, consumer.take().await?).await?;
     check_equal("the number of items", consumer.len().await?, 0)
@@ -58,17 +62,10 @@ pub(super) async fn id_queue(round: &Round) -> Verdict {
 async fn work_on(round: &Round, delivery: Delivery) -> Verdict {
     check_equal("the item", delivery.item().data(), "job".into())?;
     round.linger().await?;
-    match delivery.ack().await? {
-        Settled::Done => Ok(()),
-        Settled::Gone => Err(Failure::Wrong("the item was deleted while it was claimed".to_owned())),
-        other => Err(Failure::Interrupted(format!("the acknowledgement returned {other:?}"))),
-    }
-}
-
-fn stored(put: Put) -> Verdict {
-    match put {
-        Put::Done => Ok(()),
-        other => Err(Failure::Interrupted(format!("the put returned {other:?}"))),
+    match delivery.ack().await {
+        Err(error) if was_deleted_while_claimed(&error) => Err(Failure::Wrong(error.to_string())),
+        Err(error) if *error.kind() == ErrorKind::NotHeld => Err(Failure::Interrupted(error.to_string())),
+        acked => Ok(acked?),
     }
 }
 

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use smol::lock::Barrier;
 use zk_proto::{
-    client::{Call, Client, Error},
+    client::{Call, Client, Error, ErrorKind},
     code::ErrorCode,
-    recipes::{NumberError, Outcome, Reason, SemaphoreError},
     request::{Multi, OpResult},
 };
 
@@ -71,12 +70,15 @@ impl Round {
         Ok(self.witness.quorum_sync().await?)
     }
 
-    /// Waits until a view shows something.
-    pub(super) async fn wait_until(&self, is_shown: impl Fn() -> bool) -> Verdict {
-        while !is_shown() {
-            self.witness.sleep(POLL_INTERVAL).await?;
+    /// Waits until a view has loaded, and shows something.
+    pub(super) async fn wait_until(&self, is_shown: impl Fn() -> Result<bool, Error>) -> Verdict {
+        loop {
+            match is_shown() {
+                Ok(true) => return Ok(()),
+                Err(error) if !error.is_transient() => return Err(error.into()),
+                Ok(false) | Err(_) => self.witness.sleep(POLL_INTERVAL).await?,
+            }
         }
-        Ok(())
     }
 
     /// Checks that the witness has not become a second holder. `transaction` is that of the actor's
@@ -105,41 +107,13 @@ pub(super) fn check_equal<T: PartialEq + Debug>(what: &str, found: T, expected: 
     }
 }
 
-/// Returns the result of a write that has no reason to be declined.
-pub(super) fn applied<T>(outcome: Outcome<T>) -> Verdict<T> {
-    match outcome {
-        Outcome::Applied(result) => Ok(result),
-        Outcome::NotApplied(Reason::Declined) => Err(Failure::Wrong("the write was declined".to_owned())),
-        Outcome::NotApplied(_) => Err(Failure::Interrupted("the write was given up".to_owned())),
-        Outcome::Unknown => Err(Failure::Interrupted("the outcome of the write is unknown".to_owned())),
-    }
-}
-
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        if error.is_transient() || matches!(error, Error::SessionChanged | Error::LostRepeatedly { .. }) {
+        if error.is_transient() || matches!(error.kind(), ErrorKind::SessionChanged | ErrorKind::LostRepeatedly { .. })
+        {
             Self::Interrupted(error.to_string())
         } else {
             Self::Wrong(error.to_string())
-        }
-    }
-}
-
-impl From<SemaphoreError> for Failure {
-    fn from(error: SemaphoreError) -> Self {
-        match error {
-            SemaphoreError::Client(error) => error.into(),
-            _ => Self::Wrong(error.to_string()),
-        }
-    }
-}
-
-impl From<NumberError> for Failure {
-    fn from(error: NumberError) -> Self {
-        match error {
-            NumberError::Client(error) => error.into(),
-            NumberError::GaveUp => Self::Interrupted(error.to_string()),
-            _ => Self::Wrong(error.to_string()),
         }
     }
 }

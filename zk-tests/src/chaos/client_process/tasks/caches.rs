@@ -1,5 +1,6 @@
 //! Tasks that run caches, and record their contents once the writes have stopped.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,11 +23,17 @@ pub(in crate::chaos::client_process) fn caches(client: &Arc<RecordedClient>) -> 
 async fn cache_tree(client: Arc<RecordedClient>) {
     let Ok(cache) = TreeCache::new(&client.zk, TREE) else { return };
     wait_until_quiet(&client).await;
-    let Ok(Ok(view)) = client.zk.timeout(CATCH_UP_TIMEOUT, cache.synced()).await else {
+    let Ok(view) = client.zk.timeout(CATCH_UP_TIMEOUT, cache.synced()).await else {
         client.report_violation(format!("the cache of {TREE} failed or did not catch up within {CATCH_UP_TIMEOUT:?}"));
         return;
     };
-    let nodes = view.iter().map(|(path, node)| (path.to_owned(), (node.stat.czxid.0, node.stat.mzxid.0))).collect();
+    let mut nodes = BTreeMap::new();
+    for (path, node) in view.iter() {
+        match node {
+            Ok(node) => _ = nodes.insert(path.to_owned(), (node.stat.czxid.0, node.stat.mzxid.0)),
+            Err(error) => client.report_violation(format!("the cache of {TREE} cannot read a node: {error}")),
+        }
+    }
     client.record_observation(Observation::CacheContents {
         client_id: client.client_id,
         cache: TREE.to_owned(),
@@ -39,13 +46,13 @@ async fn cache_node(client: Arc<RecordedClient>) {
     let Ok(cache) = NodeCache::new(&client.zk, &path) else { return };
     wait_until_quiet(&client).await;
     let node_if_fresh = |view: &zk_proto::recipes::NodeView| (!view.is_stale).then(|| view.node.clone());
-    let Ok(Ok(node)) = client.zk.timeout(CATCH_UP_TIMEOUT, cache.when(node_if_fresh)).await else {
+    let Ok(node) = client.zk.timeout(CATCH_UP_TIMEOUT, cache.when(node_if_fresh)).await else {
         client.report_violation(format!("the cache of {path} failed or did not catch up within {CATCH_UP_TIMEOUT:?}"));
         return;
     };
     let nodes = match node {
         NodeState::Present { stat, .. } => [(path.clone(), (stat.czxid.0, stat.mzxid.0))].into(),
-        NodeState::Unknown | NodeState::Absent => std::collections::BTreeMap::new(),
+        NodeState::Absent => BTreeMap::new(),
     };
     client.record_observation(Observation::CacheContents { client_id: client.client_id, cache: path, nodes });
 }

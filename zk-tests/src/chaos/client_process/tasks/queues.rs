@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zk_proto::{
-    client::Error,
-    recipes::{Delivery, Put, Queue, Settled, Taken, WhenFull, WorkQueue},
+    client::{Error, ErrorKind},
+    recipes::{Delivery, Queue, Taken, WhenFull, WorkQueue},
 };
 use zk_testing::sim::Rng;
 
 use super::{Phase, RecordedClient};
+use crate::chaos::client_process::was_deleted_while_claimed;
 use crate::chaos::history::{Call, Outcome, Returned, writer_of};
 use crate::chaos::{QUEUE, WORK_QUEUE};
 
@@ -30,11 +31,7 @@ pub(super) async fn put(client: Arc<RecordedClient>, mut rng: Rng) {
     let work = work.limit(MAX_ITEMS, WhenFull::Refuse);
     while client.session_while_running().await.is_some() {
         let (id, data) = client.next_op_id_and_data();
-        let to_outcome = |put: &Put| match put {
-            Put::Done => Outcome::Done(Returned::Nothing),
-            Put::Full => Outcome::Refused("full".to_owned()),
-            _ => Outcome::Unknown("the link broke".to_owned()),
-        };
+        let to_outcome = |(): &()| Outcome::Done(Returned::Nothing);
         if rng.once_in(2) {
             let call = Call::Put { queue: QUEUE.to_owned() };
             _ = client.run_recorded_without_session(id, call, fifo.put(data.as_bytes()), to_outcome).await;
@@ -109,13 +106,8 @@ async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
     let id = client.next_op_id();
     let item = writer_of(&delivery.item().data());
     let call = Call::Ack { queue: WORK_QUEUE.to_owned(), item };
-    let to_outcome = |settled: &Settled| match settled {
-        Settled::Done => Outcome::Done(Returned::Nothing),
-        Settled::ClaimLost => Outcome::Refused("the claim is lost".to_owned()),
-        Settled::Gone => Outcome::Refused("gone".to_owned()),
-        _ => Outcome::Unknown("the session ended".to_owned()),
-    };
-    if let Ok(Settled::Gone) = client.run_recorded_without_session(id, call, delivery.ack(), to_outcome).await {
+    let acked = client.run_recorded_without_session(id, call, delivery.ack(), |()| Outcome::Done(Returned::Nothing));
+    if acked.await.is_err_and(|error| was_deleted_while_claimed(&error)) {
         client.report_violation(format!("item {item} was deleted while this client held its claim"));
     }
 }
@@ -132,7 +124,7 @@ fn should_stop(client: &RecordedClient, found_item: Result<bool, Error>) -> bool
     match found_item {
         Ok(found_item) => client.phase() >= Phase::Finish && !found_item,
         // This error may mean that only a session has ended, which the client then replaces.
-        Err(Error::Ended { .. }) => client.has_ended(),
+        Err(error) if matches!(error.kind(), ErrorKind::Ended { .. }) => client.has_ended(),
         Err(error) => {
             client.report_violation(format!("taking an item from the queue failed: {error}"));
             client.phase() >= Phase::Finish

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 use zk_proto::{
     SessionId,
-    client::{Error, WatchEnd, Watcher},
+    client::{Error, ErrorKind, OneShotWatcher, WatchEnd, Watcher},
     code::AddWatchMode,
     record::Stat,
     session::{WatchedEvent, WatchedEventKind},
@@ -108,18 +108,20 @@ struct BufferedEvents {
 /// Takes the buffered events of a watcher, without waiting.
 fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
     let mut buffered = BufferedEvents::default();
-    while let Some(next) = now_or_never(watcher.next()) {
-        let Some(Ok(event)) = next else {
-            buffered.has_watch_ended = true;
-            break;
-        };
-        match event.kind {
-            WatchedEventKind::NodeDataChanged if event.path.as_str() == path => buffered.changes += 1,
-            WatchedEventKind::Resync => {
+    while let Some(next) = now_or_never(watcher.recv()) {
+        match next {
+            Ok(event) if event.kind == WatchedEventKind::NodeDataChanged && event.path.as_str() == path => {
+                buffered.changes += 1;
+            }
+            Ok(_) => {}
+            Err(error) if *error.kind() == ErrorKind::Resync => {
                 buffered.changes = 0;
                 buffered.has_gap = true;
             }
-            _ => {}
+            Err(_) => {
+                buffered.has_watch_ended = true;
+                break;
+            }
         }
     }
     buffered
@@ -129,22 +131,23 @@ fn take_buffered(watcher: &mut Watcher, path: &str) -> BufferedEvents {
 pub(super) async fn watch_once(client: Arc<RecordedClient>, mut rng: Rng) {
     while let Some(session) = client.session_while_running().await {
         let (path, kind) = random_watch_target(&mut rng);
-        let Ok((stat_when_set, mut watcher)) = set_watch(&client, session, &path, kind).await else {
+        let Ok((stat_when_set, watcher)) = set_watch(&client, session, &path, kind).await else {
             client.pause(rng.millis(50, 300)).await;
             continue;
         };
         let limit = rng.millis(20, 3_000);
-        let mut event = client.zk.timeout(limit, watcher.changed()).await.ok();
+        let mut changed = watcher.changed();
+        let mut event = client.within(limit, &mut changed).await;
         let Ok(stat_when_read) = client.zk.exists(&path).in_session(session).timeout(REQUEST_TIMEOUT).await else {
             continue;
         };
         // If `exists` has seen a change, the event arrived before its reply, so one poll finds it.
         if event.is_none() {
-            event = now_or_never(watcher.changed());
+            event = now_or_never(changed);
         }
         let fired = match event {
             Some(Ok(WatchedEvent { .. })) => true,
-            Some(Err(WatchEnd::Session(_))) => continue,
+            Some(Err(end)) if matches!(end.kind(), ErrorKind::Watch(WatchEnd::Session(_))) => continue,
             Some(Err(end)) => {
                 client.report_violation(format!("a one-shot watch on {path} ended without an event: {end}"));
                 continue;
@@ -195,7 +198,7 @@ async fn set_watch(
     session: SessionId,
     path: &str,
     kind: WatchKind,
-) -> Result<(Option<Stat>, Watcher), Error> {
+) -> Result<(Option<Stat>, OneShotWatcher), Error> {
     let client = &client.zk;
     Ok(match kind {
         WatchKind::Data => {

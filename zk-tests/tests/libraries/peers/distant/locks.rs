@@ -154,7 +154,7 @@ fn an_election_has_one_leader_and_an_observer_keeps_up() {
     ] {
         let lead = move |client: &Client| {
             let candidate = LeaderLatch::new(client, "/l").unwrap().layout(layout).campaign();
-            block_on(candidate.gained()).unwrap();
+            _ = block_on(candidate.gained()).unwrap();
             candidate
         };
         with_each_side_distant(library, |run| {
@@ -164,8 +164,10 @@ fn an_election_has_one_leader_and_an_observer_keeps_up() {
 
             assert_take_turns(two_of_each(EXCLUSIVE, || our_turn(run, lead), || their_term(run, recipe)));
 
-            wait_until("the observer sees no leader", || observation.leader().is_none());
-            their_term(run, recipe)(&|| wait_until("the observer sees a leader", || observation.leader().is_some()));
+            wait_until("the observer sees no leader", || matches!(observation.leader(), Ok(None)));
+            their_term(run, recipe)(&|| {
+                wait_until("the observer sees a leader", || matches!(observation.leader(), Ok(Some(_))))
+            });
         });
     }
 }
@@ -185,7 +187,7 @@ fn a_time_lease_goes_to_one_side() {
     };
     let obtain = |client: &Client, path: &str| {
         let lease = TimeLease::new(client, path, "ours", SystemTime::now).unwrap();
-        matches!(block_on(lease.try_obtain(Duration::from_secs(3600))).unwrap(), Leased::Obtained { .. })
+        block_on(lease.obtain_now(Duration::from_secs(3600)).or_none()).unwrap().is_some()
     };
     with_each_side_distant(Library::Kazoo, |run| {
         let next = AtomicUsize::new(0);

@@ -58,7 +58,9 @@ fn both_sides_see_the_final_members_of_a_group() {
             let _ours = group.join("ours", data).unwrap();
             peer.request(&format!("{recipe} join /g theirs {data}"));
 
-            wait_until("our view is right", || are_final_members(members.snapshot().iter().map(|member| &*member.id)));
+            wait_until("our view is right", || {
+                members.snapshot().is_ok_and(|view| are_final_members(view.iter().map(|member| &*member.id)))
+            });
             wait_until("their view is right", || are_final_members(ids_in(&peer.request(list))));
         });
     }
@@ -88,7 +90,9 @@ fn both_sides_see_the_final_instances_of_a_service() {
         let _ours = register("ours");
         peer.request("service register /s web theirs host 80 text");
 
-        wait_until("our view is right", || are_final_members(directory.snapshot().iter().map(|found| &*found.node)));
+        wait_until("our view is right", || {
+            directory.snapshot().is_ok_and(|view| are_final_members(view.iter().map(|found| &*found.unwrap().node)))
+        });
         wait_until("their view is right", || are_final_members(ids_in(&peer.request("service list /s web"))));
     });
 }

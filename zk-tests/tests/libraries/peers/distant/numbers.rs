@@ -29,7 +29,7 @@ fn an_atomic_number_loses_no_addition() {
     ] {
         let ours = |client: &Client| {
             let number = AtomicNumber::new(client, "/n").unwrap().layout(layout);
-            in_each_round(|| block_on(number.add(1)).unwrap().into_result().unwrap().after)
+            in_each_round(|| block_on(number.add(1)).unwrap().after)
         };
         let theirs = |peer: &Peer| in_each_round(|| peer.request(add).parse().unwrap());
 
@@ -48,7 +48,7 @@ fn a_shared_count_loses_no_update() {
                 written = old.unwrap_or(0) + 1;
                 Some(written)
             });
-            block_on(increment).unwrap().into_result().unwrap();
+            block_on(increment).unwrap();
             written.into()
         })
     };

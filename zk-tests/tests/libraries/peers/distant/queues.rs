@@ -84,7 +84,7 @@ impl TheirQueue {
 fn assert_shares_items<Q: Send>(
     theirs: TheirQueue,
     open: impl Fn(&Client) -> Result<Q, Error>,
-    put: fn(&Q, &[u8]) -> Result<Put, Error>,
+    put: fn(&Q, &[u8]) -> Result<(), Error>,
     take: fn(&Q) -> String,
 ) {
     let producer = |run: &Run, side| -> Producer<'_> {
@@ -93,7 +93,7 @@ fn assert_shares_items<Q: Send>(
             return Box::new(move |item| theirs.put(&peer, item));
         }
         let queue = open(&run.client()).unwrap();
-        Box::new(move |item| assert_eq!(put(&queue, item.as_bytes()), Ok(Put::Done)))
+        Box::new(move |item| put(&queue, item.as_bytes()).unwrap())
     };
     let consumer = |run: &Run, side| -> Consumer<'_> {
         if side == Side::Theirs {
@@ -145,7 +145,7 @@ fn text_of(take: impl Future<Output = Result<Taken, Error>>) -> String {
 fn acked_text_of(take: impl Future<Output = Result<Delivery, Error>>) -> String {
     let delivery = block_on(take).unwrap();
     let text = delivery.item().data().escape_ascii().to_string();
-    assert_eq!(block_on(delivery.ack()), Ok(Settled::Done));
+    block_on(delivery.ack()).unwrap();
     text
 }
 

@@ -19,9 +19,9 @@ pub(crate) const MAX_ROUND_TRIPS: usize = 12;
 /// Waits for a future of our client. Panics if it takes too long.
 #[track_caller]
 pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
-    match future.wait_timeout(TIMEOUT) {
-        Ok(output) => output,
-        Err(_) => panic!("our client takes longer than {TIMEOUT:?}"),
+    match future.wait_or_none(TIMEOUT) {
+        Some(output) => output,
+        None => panic!("our client takes longer than {TIMEOUT:?}"),
     }
 }
 

@@ -153,7 +153,7 @@ fn no_write_is_lost_when_an_old_server_refuses_to_restore_a_persistent_watch() {
     pair.submit(&set_data("/a"), 's');
     let sent = pair.expect_request(OpCode::SetWatches2);
     pair.refuse_as_unimplemented(&sent);
-    assert_eq!(pair.take_events(), ["w: Unsupported /a", "Suspended(Left)"]);
+    assert_eq!(pair.take_events(), ["w: Unsupported", "Suspended(Left)"]);
 
     // The refusal has ended the watch, so there is nothing to restore before the write.
     pair.connect(&Handshake::default());

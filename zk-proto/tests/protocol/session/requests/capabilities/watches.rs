@@ -102,5 +102,5 @@ fn a_refused_replay_ends_only_the_persistent_watches() {
 
     let no_zxid = -1;
     pair.deliver(&event_frame(EventType::NodeDataChanged, "/a", no_zxid));
-    assert_eq!(pair.take_events(), ["p: Unsupported /a", "d: NodeDataChanged /a"]);
+    assert_eq!(pair.take_events(), ["p: Unsupported", "d: NodeDataChanged /a"]);
 }

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zk_proto::{Zxid, client::Error, path, recipes::Put, session::WatchedEventKind};
+use zk_proto::{Zxid, client::Error, path, session::WatchedEventKind};
 
 use super::{QueuePaths, WorkScript};
 use crate::sim::check::exceptions::Exception;
@@ -26,7 +26,7 @@ pub(super) struct ItemRecord {
     /// Whether the process allowed it to be put twice.
     pub(super) may_duplicate: bool,
     /// The result of the put, or `None` if it is pending or was cancelled.
-    pub(super) outcome: Option<Result<Put, Error>>,
+    pub(super) outcome: Option<Result<(), Error>>,
     /// How many entries were created for it. Requeueing does not count.
     pub(super) times_put: usize,
     pub(super) was_delivered: bool,
@@ -163,7 +163,7 @@ impl Ledger {
                 ensure(item.times_put == 0 || is_accounted_for, "lost", || {
                     format!("{text} was put, but never delivered")
                 })?;
-                check_put(text, item.outcome.as_ref(), item.may_duplicate, item.times_put)?;
+                check_put(text, item.outcome.as_ref(), item.times_put)?;
             }
         }
         Ok(())
