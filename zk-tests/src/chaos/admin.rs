@@ -116,7 +116,7 @@ impl Admin {
         let mut items = Vec::new();
         while let Some(delivery) = queue.try_take().wait().map_err(io::Error::other)? {
             items.push(writer_of(&delivery.item().data()));
-            _ = delivery.ack().wait().map_err(io::Error::other)?;
+            delivery.ack().wait().map_err(io::Error::other)?;
         }
         Ok(items)
     }

@@ -16,13 +16,13 @@ const ENTRIES: &str = "/mails/entries";
 /// Applies `steps` to a queue with one item. Then a client empties the queue, the server deletes
 /// the container, and the client recreates it.
 fn recreate_container_after(site: &mut Site, steps: &[&Step]) {
-    let put = |site: &Site, client: &Client| _ = site.runtime.block_on(queue(client).unwrap().put(b"mail")).unwrap();
+    let put = |site: &Site, client: &Client| site.runtime.block_on(queue(client).unwrap().put(b"mail")).unwrap();
     put(site, &site.client().unwrap());
     for step in steps {
         site.apply(step).unwrap();
     }
     let client = site.client().unwrap();
-    _ = site.runtime.block_on(async { queue(&client)?.take().await?.ack().await }).unwrap();
+    site.runtime.block_on(async { queue(&client)?.take().await?.ack().await }).unwrap();
     wait_until("the container is deleted", || {
         site.runtime.block_on(async { client.exists(ENTRIES).await }).unwrap().is_none()
     });

@@ -18,7 +18,7 @@ use super::{
         report::Report,
         retry_policy::RetryPolicy,
         revision::Revision,
-        session::{not_loaded_error, or_client_ended},
+        session::{catch_up_unless_cut_off, not_loaded_error, or_client_ended},
     },
     update::{Change, Effect, Found, Update, has_changed},
     value::{CodecError, ValueCodec, encode_over},
@@ -205,14 +205,17 @@ impl<C: ValueCodec> SharedMap<C> {
     /// example with [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
     /// [retry](crate::recipes#when-the-server-refuses). If the client ends later, or the server
     /// refuses a later read of the root, the view becomes [stale](SharedMapView::is_stale) instead.
+    /// The wait for a pending read fails at the `request_timeout`.
     #[doc(alias = "synced")]
     pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
         let loaded =
             self.cache.retry_trigger().wait_for_result(&self.client, &self.handle, |published| published.loaded());
         loaded.await.map_err(self.at("SharedMap::ready"))?;
-        // These fail only if the client has ended, which leaves the view stale.
-        _ = self.cache.catch_up().await;
-        _ = self.handle.catch_up(&self.client).await;
+        let catch_up = async {
+            self.cache.catch_up().await?;
+            self.handle.catch_up(&self.client).await
+        };
+        catch_up_unless_cut_off(&self.client, catch_up).await.map_err(self.at("SharedMap::ready"))?;
         Ok(self.latest())
     }
 

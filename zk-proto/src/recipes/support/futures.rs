@@ -15,6 +15,9 @@ use std::{
 /// The public call stays an `async fn`, so that it does nothing before its first poll.
 pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync + 'a>>;
 
+/// The future of awaiting a handle, such as a membership. It returns that handle.
+pub(crate) type HandleFuture<T> = Pin<Box<dyn Future<Output = Result<T, crate::client::Error>> + Send + Sync>>;
+
 /// Runs two futures to their end. `first` is polled first. So if each begins by queuing a request,
 /// the two requests are sent in that order, in one write.
 pub(crate) async fn join<A: Future, B: Future>(first: A, second: B) -> (A::Output, B::Output) {
@@ -173,6 +176,3 @@ mod tests {
         assert_eq!(owners, Some(1));
     }
 }
-
-/// The future of awaiting a handle, such as a membership. It returns that handle.
-pub(crate) type HandleFuture<T> = Pin<Box<dyn Future<Output = Result<T, crate::client::Error>> + Send + Sync>>;

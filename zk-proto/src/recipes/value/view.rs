@@ -12,7 +12,7 @@ use crate::{
         support::{
             observable::{Observable, Status, Subscription},
             revision::Revision,
-            session::{not_loaded_error, or_client_ended},
+            session::{catch_up_unless_cut_off, not_loaded_error, or_client_ended},
         },
     },
 };
@@ -136,9 +136,11 @@ impl<T> Subscription<Published<T>> {
             _ => published.loaded().map(|_| Ok(())),
         };
         cache.retry_trigger().wait_for_result(client, self, first_read).await?;
-        // These fail only if the client has ended, which leaves a loaded view stale.
-        _ = cache.catch_up().await;
-        _ = self.catch_up_with(client, cache).await;
+        let catch_up = async {
+            cache.catch_up().await?;
+            self.catch_up_with(client, cache).await
+        };
+        catch_up_unless_cut_off(client, catch_up).await?;
         cache.retry_trigger().wait_for_result(client, self, |published| published.loaded()).await
     }
 

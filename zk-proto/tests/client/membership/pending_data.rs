@@ -221,3 +221,38 @@ fn data_of_a_node_that_is_removed_or_ephemeral_is_no_abandoned_write() {
         assert_eq!((env.data(PATH), env.client.metrics().abandoned_writes), (None, 0));
     });
 }
+
+#[test]
+fn pending_data_does_not_undo_a_write_or_delete_that_follows_the_drop() {
+    with_each_handle(async |env, set_text| {
+        set_text("done");
+        drop(set_text);
+        env.client.set_data(PATH, "later").send().await.unwrap();
+        env.wait_for_retries().await;
+
+        assert_ends_with(env, "later", 1);
+    });
+    with_each_handle(async |env, set_text| {
+        set_text("done");
+        drop(set_text);
+        env.client.delete(PATH).send().await.unwrap();
+        env.wait_for_retries().await;
+
+        assert_eq!((env.data(PATH), env.client.metrics().abandoned_writes), (None, 1));
+    });
+}
+
+#[test]
+fn pending_data_does_not_overwrite_a_successor_after_an_outage() {
+    with_each_handle(async |env, set_text| {
+        env.while_disconnected(async {
+            set_text("done");
+            drop(set_text);
+            env.other_client.set_data(PATH, "successor").await.unwrap();
+        })
+        .await;
+        env.wait_for_retries().await;
+
+        assert_ends_with(env, "successor", 1);
+    });
+}

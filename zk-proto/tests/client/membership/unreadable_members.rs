@@ -39,7 +39,7 @@ fn an_unreadable_member_whose_id_is_in_its_data_has_its_name_as_id() {
         let view = group(&env.client).members().unwrap().synced().await.unwrap();
 
         let member = view.iter().next().unwrap();
-        assert_eq!((&*member.id, member.payload()), (&*membership.name(), Err(NO_AUTH.into())));
+        assert_eq!((&*member.id, member.payload()), (membership.name(), Err(NO_AUTH.into())));
     });
 }
 

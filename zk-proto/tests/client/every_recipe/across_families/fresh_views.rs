@@ -142,7 +142,7 @@ fn ready_returns_at_once_in_an_outage_if_no_read_was_pending() {
 
 /// The old view would lack a write that the client has confirmed.
 #[test]
-fn ready_waits_through_an_outage_if_a_read_was_pending() {
+fn ready_waits_through_a_short_outage_if_a_read_was_pending() {
     with_each(&VALUES, async |env, reader, _| {
         env.set_fault_filter(|_, request| (request.op == OpCode::GetData).then_some(Fault::StopAnswering));
         env.client.set_data("/t/n", b"1").await.unwrap();
@@ -155,6 +155,21 @@ fn ready_waits_through_an_outage_if_a_read_was_pending() {
         env.heal_network();
 
         assert_eq!(read.await.unwrap(), "1");
+    });
+}
+
+#[test]
+fn ready_stops_waiting_for_a_pending_read_once_the_session_is_presumed_lost() {
+    with_each(&VALUES, async |env, reader, _| {
+        env.set_fault_filter(|_, request| (request.op == OpCode::GetData).then_some(Fault::StopAnswering));
+        env.client.set_data("/t/n", b"1").await.unwrap();
+        env.sleep_ms(1).await;
+        env.cut_network();
+
+        assert_eq!(reader.read().await.unwrap(), "0");
+
+        assert_eq!(env.client.state(), State::PresumedLost);
+        assert_eq!(env.timeout_ms(1, reader.read()).await, Some(Ok("0".into())));
     });
 }
 
