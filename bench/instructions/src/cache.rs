@@ -42,6 +42,10 @@ pub(crate) fn cache_nodes(iterations: usize) {
             assert_eq!(black_box(view).expect("the client is open").len(), iterations + 1);
             return;
         }
+        // Once the cache has loaded, `synced` needs one more turn of its task.
+        if driver.poll_work(cx, Instant::ORIGIN).is_ready() {
+            continue;
+        }
         let mut sent = Vec::new();
         while let Some(transmit) = driver.poll_transmit(link, Instant::ORIGIN) {
             sent.put(transmit);

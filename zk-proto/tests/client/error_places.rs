@@ -331,3 +331,15 @@ mod services {
         "ServiceProvider::all" "/a/b", {} after_load(c, provider(c), ServiceProvider::all);
     }
 }
+
+#[test]
+fn the_error_of_a_sent_call_has_its_whole_path_whatever_the_length() {
+    run(async |env| {
+        let name: String = ('a'..='z').cycle().take(70).collect();
+        for path in (1..=name.len()).rev().map(|len| format!("/{}", &name[..len])) {
+            let error = env.client.get_data(&path).send().await.unwrap_err();
+
+            assert_eq!(error.path(), Some(&*path));
+        }
+    });
+}
