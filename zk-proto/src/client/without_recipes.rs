@@ -32,6 +32,10 @@ impl ClientState {
         false
     }
 
+    pub(super) fn defer_close_for_closures(&mut self, _: &mut DeferredWakes) -> bool {
+        false
+    }
+
     pub(super) fn forget_own_steps(&mut self, _: &mut DeferredWakes) {}
 
     pub(super) fn update_session_has_guards(&mut self) {}

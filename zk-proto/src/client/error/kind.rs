@@ -242,7 +242,8 @@ pub enum ErrorKind {
     #[cfg(feature = "recipes")]
     #[error("not applied: the queue is full")]
     QueueFull,
-    /// The caller no longer holds what the write depends on, such as the claim on a queue's item.
+    /// The caller no longer holds what the write depends on, such as the claim on a queue's item,
+    /// or the lock of a [fence](crate::recipes::Transaction::fence).
     /// Nothing was applied.
     #[cfg(feature = "recipes")]
     #[error("not applied: the claim was lost, and another worker may get the item")]

@@ -16,11 +16,13 @@
 //! `calls::for_recipes` has the options of a single call. A few methods of `Watcher` and `States`
 //! stay beside the private fields that they use.
 
+mod closures;
 mod counts;
 mod end_hook;
 mod handle;
 mod late_writes;
 mod node_ledger;
+mod origin;
 mod receipts;
 mod recheck_timers;
 mod recipe_state;
@@ -32,9 +34,11 @@ mod warnings;
 mod window_share;
 mod write_limits;
 
+pub(crate) use closures::{RunningClosure, TurnSpawner};
 pub(crate) use counts::UnsentWrite;
 pub(crate) use end_hook::EndHook;
 pub(crate) use node_ledger::{NodeLedger, NodeReservation, Ownership, Place, SearchScope};
+pub(crate) use origin::Origin;
 pub(super) use recipe_state::RecipeState;
 pub(crate) use refusals::UndeletedNode;
 pub(crate) use validity::Validity;

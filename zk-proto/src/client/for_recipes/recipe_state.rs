@@ -4,8 +4,8 @@ use core::task::Waker;
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    NodeLedger, counts::RecipeCounts, refusals::Refusals, shared_values::SharedValues, validity::Lapses,
-    warnings::Warnings, write_limits::WriteLimits,
+    NodeLedger, closures::Closures, counts::RecipeCounts, refusals::Refusals, shared_values::SharedValues,
+    validity::Lapses, warnings::Warnings, write_limits::WriteLimits,
 };
 use crate::{
     SessionId, Zxid,
@@ -36,6 +36,7 @@ pub(in crate::client) struct RecipeState {
     pub(super) lapses: Lapses,
     /// The thread of each [step](super::steps) in progress.
     pub(super) steps: Vec<ThreadId>,
+    pub(in crate::client) closures: Closures,
     /// Whether a recipe has seen that the chroot of the connect string exists.
     pub(super) is_chroot_found: bool,
     pub(super) refusals: Refusals,

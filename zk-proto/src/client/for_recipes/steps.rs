@@ -75,8 +75,9 @@ impl Drop for Step<'_> {
 }
 
 impl ClientState {
+    /// A running [closure](super::closures) counts as a step too.
     pub(in crate::client) fn has_steps(&self) -> bool {
-        !self.recipes.steps.is_empty()
+        !self.recipes.steps.is_empty() || self.recipes.closures.are_running()
     }
 
     /// Stops counting the steps of this thread, which waits for the close. They would otherwise

@@ -2,13 +2,16 @@
 
 use std::sync::{
     Arc,
-    atomic::{AtomicU64, Ordering::Relaxed},
+    atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
 };
 
 use crate::{
     SessionId,
     client::Error,
-    recipes::lock::FencingToken,
+    recipes::{
+        lock::{FencingToken, LockGuard},
+        support::fence::{FenceCheck, Sealed},
+    },
     request::{Op, Version},
 };
 
@@ -83,6 +86,29 @@ pub struct Term {
     path: Arc<str>,
     session: SessionId,
     pub(super) cursor: LossCursor,
+    node: Arc<TermFence>,
+}
+
+/// What all clones of a [`Term`] know about its node.
+#[derive(Debug, Default)]
+struct TermFence {
+    /// The checks of the node's guard.
+    checks: Vec<FenceCheck>,
+    /// Set once the node is gone, or the program has given it up.
+    is_gone: AtomicBool,
+}
+
+impl Sealed for Term {
+    fn fence_checks(&self) -> Vec<FenceCheck> {
+        let with_flag = |check: &FenceCheck| {
+            let (node, is_void) = (self.node.clone(), check.is_void.clone());
+            FenceCheck {
+                is_void: Arc::new(move |client| node.is_gone.load(Relaxed) || is_void(client)),
+                ..check.clone()
+            }
+        };
+        self.node.checks.iter().map(with_flag).collect()
+    }
 }
 
 /// Lets `Candidate::changed` notice that a [`Term`] was interrupted and has already resumed.
@@ -116,8 +142,18 @@ impl PartialEq for Term {
 impl Eq for Term {}
 
 impl Term {
+    pub(super) fn of(guard: &LockGuard) -> Self {
+        let node = Arc::new(TermFence { checks: guard.fence_checks(), is_gone: AtomicBool::new(false) });
+        Self { node, ..Self::new(guard.fencing_token(), guard.path(), guard.session()) }
+    }
+
     pub(super) fn new(token: FencingToken, path: &str, session: SessionId) -> Self {
-        Self { token, path: path.into(), session, cursor: LossCursor::default() }
+        Self { token, path: path.into(), session, cursor: LossCursor::default(), node: Arc::default() }
+    }
+
+    /// Makes each transaction that this term fences fail from now on.
+    pub(super) fn mark_gone(&self) {
+        self.node.is_gone.store(true, Relaxed);
     }
 
     /// Returns the fencing token, which is higher than that of every earlier term of any leader.

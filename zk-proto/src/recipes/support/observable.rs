@@ -73,16 +73,7 @@ pub(crate) fn status_channel<T: Status + Send + 'static>(client: &Client, value:
 /// As [`status_channel`], but the status ends only when its publisher is dropped, not with the
 /// client.
 pub(crate) fn standalone_channel<T: Status>(value: T) -> (Publisher<T>, Subscription<T>) {
-    let slot = Slot {
-        value,
-        end: T::end,
-        has_ended: false,
-        has_subscriber: true,
-        last_requested: CatchUpId::default(),
-        last_confirmed: CatchUpId::default(),
-        task_waker: None,
-    };
-    let observable = Observable(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }));
+    let observable = Observable::with_end(value, T::end);
     (Publisher { observable: observable.clone(), end_hook: None }, Subscription(observable))
 }
 
@@ -99,7 +90,7 @@ pub(crate) struct Publisher<T> {
     end_hook: Option<EndHook>,
 }
 
-/// The handle's side. Dropping it tells the task to [stop](Publisher::unsubscribed).
+/// The handle's side. Dropping the last one tells the task to [stop](Publisher::unsubscribed).
 #[derive(Debug)]
 pub(crate) struct Subscription<T>(Observable<T>);
 
@@ -122,7 +113,7 @@ struct Slot<T> {
     /// [`Status::end`] of `T`. As a pointer, it can be called without a `T: Status` bound.
     end: fn(&mut T),
     has_ended: bool,
-    has_subscriber: bool,
+    subscribers: u32,
     last_requested: CatchUpId,
     last_confirmed: CatchUpId,
     /// Wakes the task at the next [`Signal`].
@@ -142,6 +133,31 @@ impl<T> Clone for Observable<T> {
 }
 
 impl<T> Observable<T> {
+    /// Creates a value that has neither a task nor a handle, and so never ends.
+    pub(crate) fn new(value: T) -> Self {
+        Self::with_end(value, |_| {})
+    }
+
+    fn with_end(value: T, end: fn(&mut T)) -> Self {
+        let slot = Slot {
+            value,
+            end,
+            has_ended: false,
+            subscribers: 1,
+            last_requested: CatchUpId::default(),
+            last_confirmed: CatchUpId::default(),
+            task_waker: None,
+        };
+        Self(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }))
+    }
+
+    /// Returns another subscription, which keeps the task running unless that was told to stop.
+    pub(crate) fn subscribe(&self) -> Subscription<T> {
+        let mut slot = self.slot();
+        slot.subscribers += u32::from(slot.subscribers > 0);
+        Subscription(self.clone())
+    }
+
     fn slot(&self) -> MutexGuard<'_, Slot<T>> {
         self.0.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -259,7 +275,7 @@ impl<T> Observable<T> {
 
 impl<T> Publisher<T> {
     pub(crate) fn has_subscriber(&self) -> bool {
-        self.slot().has_subscriber
+        self.slot().subscribers > 0
     }
 
     /// Waits until the subscription is dropped. One task at a time may wait.
@@ -281,7 +297,7 @@ impl<T> Publisher<T> {
     /// Returns the current signal. A new signal wakes the task even if this returns `Ready`.
     pub(crate) fn poll_signal(&self, cx: &Context<'_>) -> Poll<Signal> {
         let mut slot = self.slot();
-        if !slot.has_subscriber {
+        if slot.subscribers == 0 {
             return Poll::Ready(Signal::Stop);
         }
         if !slot.task_waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
@@ -340,12 +356,16 @@ impl<T> Subscription<T> {
         or_client_ended(client, is_confirmed.then_some(())).await
     }
 
-    /// Unsubscribes, as dropping does.
+    /// Tells the task to stop, even if there are other subscriptions.
     pub(crate) fn cancel(&self) {
+        self.unsubscribe(u32::MAX);
+    }
+
+    fn unsubscribe(&self, count: u32) {
         let task_waker = {
             let mut slot = self.slot();
-            slot.has_subscriber = false;
-            slot.task_waker.take()
+            slot.subscribers = slot.subscribers.saturating_sub(count);
+            if slot.subscribers == 0 { slot.task_waker.take() } else { None }
         };
         if let Some(waker) = task_waker {
             waker.wake();
@@ -355,7 +375,7 @@ impl<T> Subscription<T> {
 
 impl<T> Drop for Subscription<T> {
     fn drop(&mut self) {
-        self.cancel();
+        self.unsubscribe(1);
     }
 }
 

@@ -197,8 +197,15 @@ impl Runtime for Cluster {
         Rng::new(self.shared.lock().take_seed()).seed()
     }
 
-    fn start(&self, driver: Driver) {
+    fn start(&self, mut driver: Driver) {
         let lifecycle = self.lifecycle().unwrap_or_default();
+        // The threads of `run_blocking` run only in turns with a task, which pauses and ends with
+        // the client's process.
+        let (runtime, process) = (self.runtime.clone(), lifecycle.clone());
+        driver.set_turn_spawner(move |turns| {
+            let process = process.clone();
+            runtime.spawn(async move { process.run_while_alive(turns, Duration::ZERO).await });
+        });
         // `idling` returns the test hooks that control the client's periodic requests.
         let number = self.shared.lock().add_client(driver.idling(), lifecycle.name.clone());
         let fault_state = Mutex::default();

@@ -1,6 +1,9 @@
 //! The only module of this sans-IO crate that reads files or starts threads. It is public for the
 //! workspace's other crates, and not part of the API.
 
+#[cfg(feature = "recipes")]
+pub(crate) mod parking;
+
 use core::time::Duration;
 use std::{
     fs::{self, File},

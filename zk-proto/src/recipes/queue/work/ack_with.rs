@@ -1,0 +1,95 @@
+//! Acknowledges an item in the `multi` of a [`Transaction`].
+//!
+//! After a lost reply, the claim and the item show whether that `multi` was applied, as for a plain
+//! [ack](super::finish). If the claim is still held, the function runs again. A late copy of the old
+//! `multi` and the new one both delete the item, so only one of them can be applied.
+
+use std::sync::{
+    OnceLock,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use super::finish::{ClaimedItem, Disposition, NextStep, Settled, TentativeResult};
+use crate::{
+    SessionId,
+    client::{Error, ErrorKind},
+    recipes::{
+        support::{futures::BoxFuture, lost_write::with_late_write_tracker, retry_policy::RetryPolicy},
+        update::{Finisher, Transaction, transact_and_finish},
+    },
+    request::{Delete, Op, Version},
+};
+
+pub(super) struct Ack<'a> {
+    claimed: ClaimedItem<'a>,
+    /// Whether the function's writes may be in flight, or have been applied.
+    was_sent: AtomicBool,
+    has_lost_reply: AtomicBool,
+    /// Set if the claim or the item has made the transaction fail.
+    failure: OnceLock<Settled>,
+}
+
+impl<'a> Ack<'a> {
+    pub(super) fn new(claimed: ClaimedItem<'a>) -> Self {
+        Self { claimed, was_sent: false.into(), has_lost_reply: false.into(), failure: OnceLock::new() }
+    }
+
+    pub(super) async fn run<F>(&self, compute: impl FnMut(Transaction) -> F) -> Result<Settled, Error>
+    where
+        F: Future<Output = Result<(), Error>>,
+    {
+        let client = &self.claimed.store.client;
+        let send = || async {
+            let result = transact_and_finish(client, RetryPolicy::default(), compute, Some(self)).await;
+            let result = self.failure.get().map_or_else(|| result.map(|()| Settled::Done), |failure| Ok(*failure));
+            TentativeResult { result, has_lost_reply: self.has_lost_reply.load(Relaxed) }
+        };
+        let confirm = |tracker, tentative| self.claimed.account_for_late_write(tracker, tentative);
+        with_late_write_tracker(client, send, confirm).await
+    }
+
+    /// Returns the result of a `run` that was dropped in an outage.
+    pub(super) fn interrupted(&self) -> Settled {
+        if self.was_sent.load(Relaxed) { Settled::Unknown } else { Settled::ClaimLost }
+    }
+
+    /// Records `failure`, and returns an error that ends the transaction.
+    fn fail(&self, failure: Settled) -> Error {
+        self.failure.get_or_init(|| failure);
+        ErrorKind::NotHeld.into()
+    }
+}
+
+impl Finisher for Ack<'_> {
+    fn session(&self) -> SessionId {
+        self.claimed.claim.session()
+    }
+
+    fn ops(&self) -> BoxFuture<'_, Result<Vec<Op<'_>>, Error>> {
+        Box::pin(async {
+            let [check, delete] = self.claimed.check_and_delete_entry().await?.map_err(|failure| self.fail(failure))?;
+            self.was_sent.store(true, Relaxed);
+            Ok(vec![check, delete, Op::Delete(Delete { path: self.claimed.claim.path(), version: Version::Any })])
+        })
+    }
+
+    fn handle_failure(&self, index: usize, error: Error) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            match self.claimed.handle_failed_op(index, error, Disposition::Delete).await.map_err(Error::into_single)? {
+                NextStep::Resend => Ok(()),
+                NextStep::Return(failure) => Err(self.fail(failure)),
+            }
+        })
+    }
+
+    fn resolve_lost_reply(&self) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async {
+            self.has_lost_reply.store(true, Relaxed);
+            match self.claimed.resolve_lost_reply().await? {
+                NextStep::Resend => Ok(false),
+                NextStep::Return(Settled::Done) => Ok(true),
+                NextStep::Return(failure) => Err(self.fail(failure)),
+            }
+        })
+    }
+}
