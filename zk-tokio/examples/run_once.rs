@@ -9,8 +9,8 @@ use zk_tokio::{Client, ErrorCode, path, recipes::Lock};
 pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
 
 async fn migrate() -> Result<(), BoxError> {
-    // Your work goes here. A lost lock drops this future, which does not stop blocking code,
-    // spawned tasks or child processes.
+    // Your work goes here. A lost lock drops this future, which does not stop spawned tasks or
+    // child processes. If the work blocks, replace `run` with `run_blocking`.
     println!("migrating");
     Ok(())
 }

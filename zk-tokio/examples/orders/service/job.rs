@@ -24,8 +24,8 @@ pub(super) async fn ship(client: &Client, config: &Config) -> Result<(), Error> 
                         .delete(&format!("/orders/new/{order}"), None)
                         .set_data("/orders/shipped", order.as_bytes(), None)
                         .await?;
-                    // Work that you add here is cancelled at any `.await`. If it blocks, or
-                    // uses a thread or a child process, copy the example `leader` instead.
+                    // Work that you add here is cancelled at any `.await`. If it blocks or
+                    // starts a process, use `lead_blocking`, as the example `leader` does.
                     println!("shipped {order}");
                 }
                 sleep(Duration::from_secs(1)).await;

@@ -1,23 +1,27 @@
-//! The examples `leader` and `once_per_period`, with a step in `spawn_blocking`.
+//! The examples `leader` and `once_per_period`, with a step that blocks a thread.
 //!
-//! A step blocks until the test finishes it. Virtual time does not advance by itself meanwhile, so
-//! the tests call [`advance_secs`]. A test that ends with `process::exit` runs in a child process.
+//! A step blocks until the test finishes it. Virtual time does not advance by itself during
+//! `spawn_blocking`, so the tests call [`advance_secs`]. A test that ends with `process::exit` runs
+//! in a child process.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::Cell,
     env, future, io,
-    process::Command,
-    sync::{Arc, mpsc},
+    process::{self, Command},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
 use tokio::{
-    sync::Notify,
+    sync::{Notify, oneshot},
     task::spawn_blocking,
     time::{self, Instant},
 };
 use zk_testing::tokio::Cluster;
-use zk_tokio::code::OpCode;
+use zk_tokio::{code::OpCode, recipes::Hold};
 
 use super::examples::{leader, once_per_period};
 use crate::support::cluster::{child_count, cluster_with_latency, node_text};
@@ -36,10 +40,7 @@ impl Example {
 #[derive(Default)]
 struct Host {
     signal: Arc<Notify>,
-    steps_begun: Cell<u32>,
-    /// Passes the running step its result.
-    step_result: RefCell<Option<mpsc::Sender<io::Result<()>>>>,
-    step_ended: Notify,
+    steps: Arc<Steps>,
     has_stopped: Cell<bool>,
 }
 
@@ -47,36 +48,70 @@ impl Host {
     /// Takes the place of the example's `main`. Period 10 begins at `start`, and period 20 ten
     /// seconds later.
     async fn run(&self, example: Example, cluster: &Cluster, start: Instant) {
-        let client = cluster.connect().await.unwrap();
-        let signal = self.signal.clone();
-        let signal = async move { signal.notified().await };
         let result = match example {
-            Example::Leader => leader::run(&client, leader::stop_on(signal), async || self.step().await).await,
-            Example::OncePerPeriod => {
-                let period = || (start.elapsed().as_secs() / 10 + 1) * 10;
-                let job = async |_| Ok(self.step().await?);
-                once_per_period::run(&client, once_per_period::stop_on(signal), period, job).await
-            }
+            Example::Leader => self.run_leader(cluster).await,
+            Example::OncePerPeriod => self.run_once_per_period(cluster, start).await,
         };
-        client.close().await.unwrap();
-        result.unwrap();
+        if let Err(error) = result {
+            assert!(env::var_os(CHILD).is_some(), "{error}");
+            eprintln!("{:?}", error.kind());
+            process::exit(1);
+        }
         self.has_stopped.set(true);
     }
 
-    async fn step(&self) -> io::Result<()> {
-        let (sender, receiver) = mpsc::channel();
-        self.step_result.replace(Some(sender));
-        self.steps_begun.set(self.steps_begun.get() + 1);
-        // The end of the test drops the sender.
-        let result = spawn_blocking(move || receiver.recv().unwrap_or(Ok(()))).await?;
-        self.step_ended.notify_one();
-        result
+    async fn run_leader(&self, cluster: &Cluster) -> Result<(), zk_tokio::Error> {
+        let client = cluster.connect_with(zk_tokio::builder("cluster")?.close_timeout(leader::TIME_TO_STOP)).await?;
+        let steps = self.steps.clone();
+        let step = Box::leak(Box::new(move |hold: &Hold| steps.end(hold.wait(steps.begin()))));
+        let result = tokio::select! {
+            failed = leader::run(&client, step) => failed,
+            () = self.signal.notified() => Ok(()),
+        };
+        result.and(client.close().await)
+    }
+
+    async fn run_once_per_period(&self, cluster: &Cluster, start: Instant) -> Result<(), zk_tokio::Error> {
+        let client = cluster.connect().await?;
+        let signal = self.signal.clone();
+        let stop = once_per_period::stop_on(async move { signal.notified().await });
+        let period = || (start.elapsed().as_secs() / 10 + 1) * 10;
+        let job = async |_| {
+            let result = self.steps.begin();
+            Ok(self.steps.end(spawn_blocking(|| result.blocking_recv()).await?)?)
+        };
+        let result = once_per_period::run(&client, stop, period, job).await;
+        result.and(client.close().await)
     }
 
     /// Lets the running step return `result`, and waits for its thread.
     async fn finish_step(&self, result: io::Result<()>) {
-        self.step_result.take().expect("a step runs").send(result).unwrap();
-        self.step_ended.notified().await;
+        self.steps.result.lock().unwrap().take().expect("a step runs").send(result).unwrap();
+        self.steps.ended.notified().await;
+    }
+}
+
+/// What a host's steps share with the test.
+#[derive(Default)]
+struct Steps {
+    begun: AtomicU32,
+    /// Passes the running step its result.
+    result: Mutex<Option<oneshot::Sender<io::Result<()>>>>,
+    ended: Notify,
+}
+
+impl Steps {
+    fn begin(&self) -> oneshot::Receiver<io::Result<()>> {
+        let (sender, receiver) = oneshot::channel();
+        *self.result.lock().unwrap() = Some(sender);
+        self.begun.fetch_add(1, Relaxed);
+        receiver
+    }
+
+    fn end(&self, received: Result<io::Result<()>, oneshot::error::RecvError>) -> io::Result<()> {
+        self.ended.notify_one();
+        // The end of the test drops the sender.
+        received.unwrap_or(Ok(()))
     }
 }
 
@@ -88,7 +123,7 @@ struct Deployment {
 
 impl Deployment {
     fn steps_begun(&self) -> [u32; 2] {
-        [self.first.steps_begun.get(), self.second.steps_begun.get()]
+        [&self.first, &self.second].map(|host| host.steps.begun.load(Relaxed))
     }
 
     /// Expects the process to exit within `seconds`, without closing or letting the second host in.
@@ -106,6 +141,9 @@ impl Deployment {
 
 /// Shorter than a round trip, so that a test sees a request before its client has the reply.
 const TIME_STEP: Duration = Duration::from_millis(2);
+
+/// Set in the environment of a child process.
+const CHILD: &str = "ZK_TEST_EXAMPLE_EXITS";
 
 /// A child process prints this once an exit is no longer too early.
 const EXIT_IS_DUE: &str = "the exit is due";
@@ -141,7 +179,6 @@ async fn during_a_step(example: Example, test: impl AsyncFnOnce(&Deployment)) {
 
 /// Reruns the test `name` in a child process, which runs `test` and must exit with `message`.
 fn assert_exits(name: &str, message: &str, example: Example, test: impl AsyncFnOnce(&Deployment)) {
-    const CHILD: &str = "ZK_TEST_EXAMPLE_EXITS";
     if env::var_os(CHILD).is_some() {
         return during_a_step(example, test);
     }
@@ -240,15 +277,13 @@ fn a_leader_whose_step_fails_hands_over() {
 }
 
 #[test]
-fn a_leader_that_expires_between_two_steps_stays_a_candidate() {
-    during_a_step(Example::Leader, async |hosts| {
+fn a_leader_that_expires_between_two_steps_exits() {
+    assert_exits("a_leader_that_expires_between", "no longer leading", Example::Leader, async |hosts| {
         hosts.first.finish_step(Ok(())).await;
 
+        println!("{EXIT_IS_DUE}");
         hosts.cluster.expire_session(hosts.cluster.sessions()[0].id);
-        advance_secs(5).await;
-
-        assert_eq!(hosts.steps_begun(), [1, 1]);
-        assert_eq!(child_count(&hosts.cluster, "/search/leader"), 2);
+        advance_secs(2).await;
     });
 }
 
@@ -263,7 +298,7 @@ fn a_leader_that_is_cut_off_in_a_step_exits_within_the_session_timeout() {
 
 #[test]
 fn a_leader_whose_step_hangs_exits_20_s_after_a_signal() {
-    assert_exits("a_leader_whose_step_hangs", "could not stop in time", Example::Leader, async |hosts| {
+    assert_exits("a_leader_whose_step_hangs", "CloseIncomplete", Example::Leader, async |hosts| {
         hosts.first.signal.notify_one();
         advance_secs(19).await;
 
@@ -302,7 +337,10 @@ async fn both_loops_can_run_in_a_spawned_task() {
     let signal = || time::sleep(Duration::from_secs(2));
 
     let task = tokio::spawn(async move {
-        leader::run(&client, leader::stop_on(signal()), || future::ready(Ok(()))).await?;
+        tokio::select! {
+            failed = leader::run(&client, &|_| Ok(())) => failed?,
+            () = signal() => {}
+        }
         once_per_period::run(&client, once_per_period::stop_on(signal()), || 10, job).await
     });
 
