@@ -32,6 +32,10 @@ impl ClientState {
         false
     }
 
+    pub(super) fn has_running_closures(&self) -> bool {
+        false
+    }
+
     pub(super) fn defer_close_for_closures(&mut self, _: &mut DeferredWakes) -> bool {
         false
     }

@@ -103,6 +103,10 @@ impl ClientState {
         !self.is_open() || self.recipes.closures.is_close_requested
     }
 
+    pub(in crate::client) fn has_running_closures(&self) -> bool {
+        self.recipes.closures.are_running()
+    }
+
     /// Returns whether closing has to wait. In that case, tells the closures to stop.
     pub(in crate::client) fn defer_close_for_closures(&mut self, wakes: &mut DeferredWakes) -> bool {
         let closures = &mut self.recipes.closures;

@@ -1,5 +1,7 @@
 //! Ties the closure of [`lead_blocking`](super::Candidate::lead_blocking) to its term.
 
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use super::{LeadershipLoss, Term, status::SharedStatus};
 use crate::{
     client::Client,
@@ -9,20 +11,28 @@ use crate::{
     },
 };
 
-/// Counts as a closure of its candidate until it is dropped.
+/// Counts as a closure of its candidate until the closure has returned, or this is dropped.
 pub(super) struct TermHolding {
     status: SharedStatus,
     term: Term,
     /// The candidate's losses when the closure began. A later one stops it, even if the term resumes.
     loss_count: u64,
+    is_counted: AtomicBool,
 }
 
 impl TermHolding {
     /// Returns `None` if the candidate no longer leads in `term`.
     pub(super) fn begin(status: &SharedStatus, term: &Term) -> Option<BlockingWork<Self>> {
         let (node, loss_count) = status.begin_closure(term)?;
-        let holding = Self { status: status.clone(), term: term.clone(), loss_count };
+        let holding =
+            Self { status: status.clone(), term: term.clone(), loss_count, is_counted: AtomicBool::new(true) };
         Some(BlockingWork { holding, nodes: vec![node.retain_node()], fence_checks: term.fence_checks() })
+    }
+
+    fn stop_counting(&self) {
+        if self.is_counted.swap(false, Relaxed) {
+            self.status.end_closure();
+        }
     }
 }
 
@@ -44,11 +54,13 @@ impl Holding for TermHolding {
         if !is_lost {
             self.status.give_up(client, &self.term);
         }
+        // The caller's future shares this value, and may never be polled again.
+        self.stop_counting();
     }
 }
 
 impl Drop for TermHolding {
     fn drop(&mut self) {
-        self.status.end_closure();
+        self.stop_counting();
     }
 }

@@ -98,6 +98,9 @@ struct TermFence {
     is_gone: AtomicBool,
 }
 
+/// Keeps `Term` unwind safe. The checks only read a guard's status, under a mutex.
+impl core::panic::RefUnwindSafe for TermFence {}
+
 impl Sealed for Term {
     fn fence_checks(&self) -> Vec<FenceCheck> {
         let with_flag = |check: &FenceCheck| {
