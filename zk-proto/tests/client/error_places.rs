@@ -158,6 +158,7 @@ async fn kept(client: &Client) -> Kept {
 refused! { elections_and_members_name_their_operation_and_path |c|
     "Candidate::gained" A, {} LeaderLatch::new(c, A).unwrap().campaign().gained();
     "Candidate::lead" A, {} LeaderLatch::new(c, A).unwrap().campaign().lead(async |_| ());
+    "Candidate::lead_blocking" A, {} LeaderLatch::new(c, A).unwrap().campaign().lead_blocking(|_, _| ());
     "Candidate::proclaim" A, { let (candidate, term) = leader(c).await; } candidate.proclaim(&term, b"");
     "Candidate::epoch" "/epoch", { let (candidate, term) = leader(c).await; } candidate.epoch(&term, "/epoch");
     "Candidate::participants" A, { let (candidate, _) = leader(c).await; } candidate.participants();
@@ -218,6 +219,7 @@ refused! { writes_and_shared_data_name_their_operation_and_path |c|
     "Update::try_run" A, {} Update::new(c, A).unwrap().try_run(|_| Ok::<_, Error>(Change::set("")));
     "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| nodes.read(A).await.map(drop));
     "AtomicNumber::get" A, {} number(c).get();
+    "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| number(c).get_in(nodes).await);
     "AtomicNumber::add" A, {} number(c).add(1);
     "AtomicNumber::set" A, {} number(c).set(1);
     "AtomicNumber::update" A, {} number(c).update(Some);
@@ -226,6 +228,7 @@ refused! { writes_and_shared_data_name_their_operation_and_path |c|
     "SharedValue::ready" A, {} value(c).ready();
     "SharedValue::caught_up" A, {} value(c).caught_up();
     "SharedValue::current" A, {} after_load(c, value(c), SharedValue::current);
+    "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| value(c).get_in(nodes).await);
     "SharedValue::set" A, {} value(c).set(&1);
     "SharedValue::set_if_missing" A, {} value(c).set_if_missing(&1);
     "SharedValue::update" A, {} value(c).update(|_| Some(1));
@@ -290,6 +293,7 @@ refused! { queues_name_their_operation_and_path |c|
     "WorkQueue::try_take" A, {} work(c).try_take();
     "WorkQueue::len" A, {} work(c).len();
     "Delivery::ack" &item, { let (delivery, item) = delivery(c).await; } delivery.ack();
+    "Delivery::ack_with" &item, { let (delivery, item) = delivery(c).await; } delivery.ack_with(async |_| Ok(()));
     "Delivery::nack" &item, { let (delivery, item) = delivery(c).await; } delivery.nack();
     "Delivery::nack_after" &item, { let (delivery, item) = delivery(c).await; } delivery.nack_after(SECOND);
     "Delivery::requeue_at_tail" &item, { let (delivery, item) = delivery(c).await; } delivery.requeue_at_tail();

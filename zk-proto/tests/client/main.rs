@@ -11,6 +11,8 @@
 //! Tests of latency and of many clients use the `Cluster` of `zk-testing`. It needs the feature
 //! `test-hooks`, so they run only with that feature. The other tests also run without it.
 
+#[cfg(feature = "test-hooks")]
+mod blocking;
 mod cache;
 mod calls;
 mod data;

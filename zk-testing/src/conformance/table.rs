@@ -226,6 +226,11 @@ define_scenarios! {
         a_ready_node_of_a_crashed_round_lets_no_member_in,
         a_spurious_event_lets_no_member_in,
     }
+    blocking_work: Recipe {
+        a_dropped_future_keeps_the_lock_until_the_closure_returns,
+        a_closure_waits_for_calls_and_a_loss_ends_its_sleep,
+        a_leader_stores_its_progress_while_its_client_closes,
+    }
     elections: Recipe {
         candidates_lead_in_order_of_arrival,
         a_lost_connection_ends_a_term_and_keeps_its_node needs [ResumableSessions],

@@ -14,7 +14,9 @@ mod deletions;
 mod disconnecting_reads;
 mod empty_values;
 mod faults;
+mod fences;
 mod foreign_numbers;
+mod handles_in_transactions;
 mod idempotent;
 mod ids;
 #[cfg(feature = "test-hooks")]

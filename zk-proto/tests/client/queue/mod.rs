@@ -1,10 +1,13 @@
 //! Queues and work queues.
 
+mod ack_with;
 mod aged_paths;
 #[cfg(feature = "test-hooks")]
 mod busy_queues;
 mod cached_lists;
 mod claim_requests;
+#[cfg(feature = "test-hooks")]
+mod counted_jobs;
 #[cfg(feature = "test-hooks")]
 mod crashes;
 mod debug_output;

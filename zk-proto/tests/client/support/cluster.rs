@@ -33,6 +33,13 @@ pub(crate) fn explore_with_budget<F: Future<Output = TestResult>>(runs: usize, t
     };
 }
 
+/// Explores a test with single faults, and with pairs for the rest of the budget. That is `runs / 5`
+/// by default, `runs` with `ZK_TEST_FULL`, and `runs * 10` with `ZK_TEST_ROTATION`.
+pub(crate) fn explore_pairs<F: Future<Output = TestResult>>(runs: usize, test: impl FnMut(Cluster) -> F) {
+    let budget = if env::var_os("ZK_TEST_ROTATION").is_some() { runs * 10 } else { sized(runs / 5, runs) };
+    Explorer::new().pairs().budget(budget).run(test);
+}
+
 pub(crate) async fn sleep_secs(seconds: u64) {
     tokio::time::sleep(Duration::from_secs(seconds)).await;
 }

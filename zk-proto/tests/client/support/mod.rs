@@ -16,6 +16,8 @@ pub(crate) mod fleet;
 pub(crate) mod footprint;
 pub(crate) mod full_send_queue;
 pub(crate) mod hidden_nodes;
+#[cfg_attr(not(feature = "test-hooks"), expect(dead_code, reason = "the tests of blocking work use the rest"))]
+pub(crate) mod holders;
 #[cfg(feature = "test-hooks")]
 pub(crate) mod keeper;
 pub(crate) mod late_writes;

@@ -59,6 +59,7 @@ mod ensembles {
 /// Recipes in which clients wait for each other.
 mod coordination {
     pub mod barriers;
+    pub mod blocking_work;
     // Sequence numbers that reach `i32::MAX`.
     pub mod ceiling;
     pub mod elections;

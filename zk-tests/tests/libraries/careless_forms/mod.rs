@@ -75,7 +75,7 @@ table! {
     Semaphore: acquire(), acquire_now(), acquire_within(any()),
         acquire_many(2), acquire_many_now(2), acquire_many_within(2, any());
     DoubleBarrier: enter(), enter_within(any());
-    Candidate: lead(async |_| ()), gained();
+    Candidate: lead(async |_| ()), lead_blocking(|_, _| ()), gained();
     Share: next();
 
     Queue: take();
@@ -119,6 +119,7 @@ fn writes_of_queues_need_only_a_question_mark() {
         any::<WorkQueue>().put_with_priority(1, b""),
         any::<WorkQueue>().put_all(&[]),
         any::<Delivery>().ack(),
+        any::<Delivery>().ack_with(async |_| Ok(())),
         any::<Delivery>().requeue_at_tail(),
         any::<Delivery>().divert(),
     );
@@ -198,6 +199,67 @@ fn other_forms_warn(client: &Client, lock: &Lock, guard: &LockGuard, kept: Kept)
     #[expect(unused_must_use)]
     let _ = || {
         kept.detach();
+    };
+}
+
+/// These never start the closure, ignore the loss, or ignore the closure's own error.
+#[expect(dead_code)]
+fn careless_blocking_work_warns(lock: &Lock, guard: &LockGuard) {
+    #[expect(unused_must_use)]
+    let _ = async || -> Fallible {
+        lock.acquire().await?.run_blocking(|_| ());
+        Ok(())
+    };
+    forms!(#[expect(unused_must_use)] unchecked guard.run_blocking(|_| ()));
+    forms!(#[expect(unused_must_use)] dropped guard.run_blocking(|_| fs::write("x", "")));
+}
+
+/// The futures that go to `tokio::spawn` also show that these calls are `Send`.
+#[expect(dead_code)]
+fn correct_blocking_work_and_fences_are_silent(client: &Client, lock: &Lock, latch: &LeaderLatch) {
+    let _ = || -> Fallible {
+        let guard = lock.acquire().wait()?;
+        let work = |hold: &Hold| {
+            while !hold.should_stop() {
+                hold.sleep(any());
+            }
+        };
+        guard.run_blocking(work).wait()?;
+        guard.release().wait()?;
+        Ok(())
+    };
+    let _ = async |value: SharedValue<Count>| -> Fallible {
+        let (guard, client) = (lock.acquire().await?, client.clone());
+        let work = move |hold: &Hold| {
+            hold.wait(transact(&client, any(), async |nodes| {
+                nodes.fence(hold)?;
+                value.set_in(nodes, &1)
+            }))
+        };
+        tokio::spawn(async move { guard.run_blocking(work).await });
+        Ok(())
+    };
+    let _ = async |value: SharedValue<Count>| -> Fallible {
+        let candidate = latch.campaign();
+        let term = candidate.gained().await?;
+        transact(client, any(), async |nodes| {
+            nodes.fence(&term)?;
+            value.set_in(nodes, &1)
+        })
+        .await?;
+        Ok(())
+    };
+    let _ = |delivery: Delivery, shard: LockGuard, done: AtomicNumber, value: SharedValue<Count>| {
+        tokio::spawn(async move {
+            delivery
+                .ack_with(async |mut nodes| {
+                    nodes.fence(&shard)?;
+                    value.get_in(&mut nodes).await?;
+                    let count = done.get_in(&mut nodes).await?;
+                    done.set_in(&mut nodes, count + 1)
+                })
+                .await
+        })
     };
 }
 
