@@ -90,6 +90,9 @@ pub(crate) trait Holding: Send + Sync + 'static {
     fn handle_return(&self, _client: &Client, _is_lost: bool) {}
 }
 
+/// The mutex only keeps the futures that own a closure `Sync`.
+type BoxedWork = Mutex<Box<dyn FnOnce(&Hold) + Send>>;
+
 /// Everything that a closure needs before it starts.
 pub(crate) struct BlockingWork<H> {
     pub(crate) holding: H,
@@ -110,7 +113,7 @@ impl<H: Holding> BlockingWork<H> {
             let result = catch_unwind(AssertUnwindSafe(|| work(hold)));
             *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
         };
-        let loss = self.run_to_end(client, Box::new(work)).await;
+        let loss = self.run_to_end(client, Mutex::new(Box::new(work))).await;
         let result = output.lock().unwrap_or_else(PoisonError::into_inner).take();
         match (result, loss) {
             (Some(Err(panic)), _) => resume_unwind(panic),
@@ -121,7 +124,7 @@ impl<H: Holding> BlockingWork<H> {
 
     /// Returns `None` if `work` has returned before it had to stop. Not generic over the closure,
     /// so that programs do not compile it for each one.
-    async fn run_to_end(self, client: &Client, work: Box<dyn FnOnce(&Hold) + Send>) -> Option<H::Loss> {
+    async fn run_to_end(self, client: &Client, work: BoxedWork) -> Option<H::Loss> {
         let Self { holding, nodes, fence_checks } = self;
         let Some(running) = client.begin_closure() else { return Some(H::CLOSING) };
         let control =
@@ -134,6 +137,7 @@ impl<H: Holding> BlockingWork<H> {
         client.spawn(|client| limit_close(client, readers, progress));
         let thread = ThreadGuard { control: control.clone(), _nodes: nodes, _running: running };
         client.spawn_thread(move |parker| {
+            let work = work.into_inner().unwrap_or_else(PoisonError::into_inner);
             let stop = thread.control.clone();
             work(&Hold { client: thread.control.client.clone(), stop, fence_checks, parker });
             drop(thread);

@@ -105,14 +105,15 @@ methods! { |text|
     OneShotWatcher: changed();
 
     Lock: acquire(), acquire_now(), acquire_within(any()), contenders(), participants();
-    LockGuard: changed(any()), lost(), run(async { text.len() }), revoked(), release(), transaction();
+    LockGuard: changed(any()), lost(), run(async { text.len() }), run_blocking(|_| ()), revoked(), release(),
+        transaction();
     RwLock: read(), read_now(), read_within(any()), write(), write_now(), write_within(any()), contenders();
     WriteGuard: downgrade(), release();
     MultiLock: acquire(), acquire_now(), acquire_within(any());
-    MultiLockGuard: lost(), run(async { text.len() }), release();
+    MultiLockGuard: lost(), run_blocking(|_| ()), run(async { text.len() }), release();
     Semaphore: acquire(), acquire_many(2), acquire_now(), acquire_many_now(2), acquire_within(any()),
         acquire_many_within(2, any()), leases();
-    Lease: changed(any()), lost(), run(async { text.len() }), release();
+    Lease: changed(any()), lost(), run_blocking(|_| ()), run(async { text.len() }), release();
     TimeLease: obtain_now(any()), give_up();
     MultiTimeLease: obtain_now(any());
     Barrier: set(), remove(), is_set(), wait();
@@ -120,7 +121,7 @@ methods! { |text|
     DoubleBarrierGuard: leave();
 
     LeaderLatch: participants();
-    Candidate: changed(&any()), gained(), lost(&any()), lead(async |_| text.len()),
+    Candidate: changed(&any()), gained(), lost(&any()), lead(async |_| text.len()), lead_blocking(|_, _| ()),
         proclaim(&any(), text.as_bytes()), participants(), epoch(&any(), &text);
     LeaderObserver: participants();
     Observation: changed(&any());
@@ -144,7 +145,7 @@ methods! { |text|
     WorkQueue: put(text.as_bytes()), put_with_priority(1, text.as_bytes()), put_all(&[text.as_bytes()]), take(),
         take_timeout(any()), try_take(), len(), is_empty();
     Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), nack_after(any()), requeue_at_tail(),
-        divert();
+        divert(), run_blocking(|_| ()), ack_with(|_| async { Ok(()) });
 
     NodeCache: synced(), caught_up(), changed(&any()),
         when(|view| view.data().filter(|data| **data == text).cloned());
@@ -156,13 +157,13 @@ methods! { |text|
     Transaction: read(&text);
     SharedValue<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text), set(&text),
         compare_and_set(&any(), &text), update(|_| Some(text.clone())),
-        try_update(|_| Ok::<_, Error>(Some(text.clone())));
+        try_update(|_| Ok::<_, Error>(Some(text.clone()))), get_in(&mut any());
     SharedMap<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
         compare_and_set(&any(), &text, &text), remove(&text);
     ConfigReleases<RawSettings>: publish(&any()), publish_after(&any(), &any()), switch_to(&text),
         switch_after(&any(), &text), list();
     FollowedRelease<Settings>: ready(), caught_up(), changed(&any());
-    AtomicNumber: get(), add(1), update(|_| text.parse().ok()), compare_and_set(1, 2), set(1);
+    AtomicNumber: get(), add(1), update(|_| text.parse().ok()), compare_and_set(1, 2), set(1), get_in(&mut any());
     IdAllocator: take();
     WriteBatcher: write(Op::Check { path: &text, version: any() });
 }
