@@ -9,6 +9,7 @@
 //! The client numbers the caller's *desired data* locally: each new value is a new *generation*.
 
 mod action;
+mod at_drop;
 mod handle;
 mod reconciler;
 mod removal;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::at_drop::NodeAtDrop;
 use crate::{
     SessionId, Zxid,
     client::{Error, for_recipes::UnsentWrite},
@@ -25,8 +26,8 @@ pub(super) struct SharedStatus {
     pub(super) retry_requests: u64,
     /// Set once the caller has asked the task to stop keeping the node.
     pub(super) ending: Option<EndReason>,
-    /// The last zxid that the client had seen when the handle was dropped.
-    pub(super) dropped_at: Option<Zxid>,
+    /// Set if the handle was dropped while data was unsent.
+    pub(super) at_drop: Option<Arc<NodeAtDrop>>,
     pub(super) state: KeptState,
     /// The last failure that was logged, so that retries do not log it again. Cleared once the node
     /// has the desired data.
@@ -58,7 +59,7 @@ impl SharedStatus {
             unsent,
             retry_requests: 0,
             ending: None,
-            dropped_at: None,
+            at_drop: None,
             state: KeptState::Pending,
             logged_error: None,
             removed: None,

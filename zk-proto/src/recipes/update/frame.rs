@@ -20,6 +20,9 @@ use crate::{
 pub(in crate::recipes) trait Finisher: Sync {
     fn session(&self) -> SessionId;
 
+    /// Returns whether its operations delete the node at `path`, or require that there is none.
+    fn deletes(&self, path: &str) -> bool;
+
     /// Returns the operations for one send.
     fn ops(&self) -> BoxFuture<'_, Result<Vec<Op<'_>>, Error>>;
 

@@ -256,3 +256,51 @@ fn pending_data_does_not_overwrite_a_successor_after_an_outage() {
         assert_ends_with(env, "successor", 1);
     });
 }
+
+#[test]
+fn pending_data_replaces_a_write_from_before_the_drop_that_the_client_has_not_seen() {
+    with_each_handle(async |env, set_text| {
+        env.other_client.set_data(PATH, "earlier").await.unwrap();
+        set_text("done");
+        drop(set_text);
+        env.wait_for_retries().await;
+
+        assert_ends_with(env, "done", 0);
+    });
+    run(async |env| {
+        env.other_client.create(PATH, "earlier").parents().await.unwrap();
+        drop(KeptNode::new(&env.client, PATH).unwrap().mode(KeptMode::Persistent).data("done").keep());
+        env.wait_for_retries().await;
+
+        assert_ends_with(&env, "done", 0);
+    });
+}
+
+#[test]
+fn the_pending_data_of_the_later_of_two_dropped_handles_is_stored() {
+    run(async |env| {
+        let first = keep(&env.client, KeptMode::Persistent).await;
+        first.set_data("older");
+        drop(first);
+        drop(KeptNode::new(&env.client, PATH).unwrap().mode(KeptMode::Persistent).data("done").keep());
+        env.wait_for_retries().await;
+
+        assert_ends_with(&env, "done", 0);
+    });
+}
+
+#[test]
+fn pending_data_replaces_an_earlier_write_of_its_handle_whose_reply_was_lost() {
+    with_each_handle(async |env, set_text| {
+        env.disconnect_at_next(OpCode::SetData, Lost::Reply);
+        set_text("stopping");
+        while !env.has_lost_connection() {
+            smol::future::yield_now().await;
+        }
+        set_text("done");
+        drop(set_text);
+        env.wait_for_retries().await;
+
+        assert_ends_with(env, "done", 0);
+    });
+}

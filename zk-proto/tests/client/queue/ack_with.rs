@@ -226,3 +226,35 @@ fn the_call_returns_in_an_outage() {
         assert!(!begins_before_send || finished.error().is_certainly_not_applied(), "{finished:?}");
     }
 }
+
+#[test]
+fn the_function_may_read_the_item_and_the_claim() {
+    run(async |env| {
+        let delivery = delivery(&env).await;
+        let (item, claim) = (delivery.item().path().to_owned(), delivery.claim().to_owned());
+        let read_both = async |_, nodes: &mut Transaction| {
+            assert!(nodes.read(&item).await?.is_some() && nodes.read(&claim).await?.is_some());
+            Ok(())
+        };
+
+        let finished = ack_and_count(&env, delivery, read_both).await;
+
+        assert_eq!((&finished.result, finished.runs), (&Ok(()), 1));
+        finished.assert_applied("1");
+    });
+}
+
+#[test]
+fn a_function_that_changes_the_item_or_the_claim_is_refused() {
+    for is_claim in [false, true] {
+        run(async |env| {
+            let delivery = delivery(&env).await;
+            let path = if is_claim { delivery.claim() } else { delivery.item().path() }.to_owned();
+
+            let finished = ack_and_count(&env, delivery, async |_, nodes| nodes.delete(&path)).await;
+
+            assert!(matches!(finished.error().kind(), ErrorKind::Invalid(_)), "{finished:?}");
+            assert!(finished.count == "0" && finished.has_item, "{finished:?}");
+        });
+    }
+}

@@ -65,6 +65,12 @@ impl Finisher for Ack<'_> {
         self.claimed.claim.session()
     }
 
+    fn deletes(&self, path: &str) -> bool {
+        let is_at_or_below =
+            |node: &str| path.strip_prefix(node).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+        is_at_or_below(self.claimed.item.path()) || is_at_or_below(self.claimed.claim.path())
+    }
+
     fn ops(&self) -> BoxFuture<'_, Result<Vec<Op<'_>>, Error>> {
         Box::pin(async {
             let [check, delete] = self.claimed.check_and_delete_entry().await?.map_err(|failure| self.fail(failure))?;
