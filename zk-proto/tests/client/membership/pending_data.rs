@@ -304,3 +304,15 @@ fn pending_data_replaces_an_earlier_write_of_its_handle_whose_reply_was_lost() {
         assert_ends_with(env, "done", 0);
     });
 }
+
+#[test]
+fn a_handle_that_was_never_awaited_does_not_undo_a_delete_that_follows_its_drop() {
+    run(async |env| {
+        env.other_client.create(PATH, "earlier").parents().await.unwrap();
+        drop(KeptNode::new(&env.client, PATH).unwrap().mode(KeptMode::Persistent).data("done").keep());
+        env.client.delete(PATH).send().await.unwrap();
+        env.wait_for_retries().await;
+
+        assert_eq!((env.data(PATH), env.client.metrics().abandoned_writes), (None, 1));
+    });
+}
