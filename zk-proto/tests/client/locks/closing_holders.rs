@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use smol::future::poll_once;
 use tokio::time::{sleep, timeout};
 use zk_blocking::Wait;
 use zk_proto::{Client, ErrorKind, recipes::*};
@@ -120,6 +121,6 @@ async fn the_driver_gets_a_turn_before_work_that_has_delayed_the_close_returns()
         pending::<()>().await
     }));
 
-    assert!(futures_util::poll!(&mut run).is_pending());
+    assert_eq!(poll_once(&mut run).await, None);
     assert_eq!(run.await, Err(Loss::SessionOver));
 }
