@@ -75,7 +75,7 @@ fn sequential_creates_continue_after_a_mirror_with_the_number_of_the_source() {
     let server = TestServer::start().unwrap();
     let source = Zk(server.address());
     let target = Zk(keeper::shared().address());
-    let mirror = || source.ok(&format!("mirror /jobs /jobs --other {}", target.0));
+    let mirror = || source.ok(&format!("mirror /jobs /jobs --delete --other {}", target.0));
     let create = "create --sequential /jobs/job-";
     source.ok("create /jobs");
     let job = source.ok(create);

@@ -409,9 +409,8 @@ fn ten_thousand_nodes_make_the_round_trip() {
 
         // One line per node, and two for the brackets of the array.
         assert_eq!(exported.lines().count(), 10_003);
-        // For up to 1,000 nodes, a plain export reads the ACLs, and warns only if it loses a
-        // restrictive one. This tree is too large for that check, so the export always warns.
-        zk.run("export /u").exits_with(0, &exported, &["no ACLs were read"]);
+        assert_eq!(zk.ok("export --no-acl /u"), exported);
+        assert_eq!(zk.ok("export /u").matches(r#""acl":["world:anyone:cdrwa"]"#).count(), 10_001);
         assert_eq!(zk.ok("ls -R /u").lines().count(), 10_001);
         assert_eq!(zk.json("cp -r /t /v")[0]["written"], 10_001);
         assert_eq!(zk.json("rm -r /t")[0]["deleted"], 10_001);

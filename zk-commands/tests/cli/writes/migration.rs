@@ -220,7 +220,10 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
 
     // `/q/mirrored` exists, so only the children are created. `old` is deleted, and frees its place
     // in the quota.
-    assert_eq!(stderr_of_success(zk.run("mirror /big /q/mirrored")), "zk: 70 nodes created, 0 changed, 1 deleted\n");
+    assert_eq!(
+        stderr_of_success(zk.run("mirror --delete /big /q/mirrored")),
+        "zk: 70 nodes created, 0 changed, 1 deleted\n"
+    );
     zk.run("cp -r /big /q/copied").fails(exit::ERROR, &["143 nodes, and its hard quota is 142"]);
 
     assert_eq!(server.node("/q/mirrored/69").unwrap().data, server.node("/big/69").unwrap().data);
@@ -231,7 +234,7 @@ fn a_tree_too_large_to_keep_in_memory_is_checked_and_copied() {
 #[ignore = "nightly"]
 fn mirror_follow_reports_when_an_ensemble_is_unreachable_and_when_it_is_back() {
     let [(old, zk), (new, on_new)] = [in_memory(), in_memory()];
-    let mut live_mirror = zk.start(&format!("mirror / / --other {} --follow", new.connect_string()));
+    let mut live_mirror = zk.start(&format!("mirror / / --no-preserve-root --other {} --follow", new.connect_string()));
     let mut wait_for = |text: &str| loop {
         let note = live_mirror.stderr_line();
         assert!(!note.is_empty(), "ended without saying {text:?}");
@@ -325,7 +328,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
     let mut application = Application::default();
     let client = connect_as(&old.connect_string(), "bob:pw");
     application.run_rounds(&client, 10);
-    let mirror = format!("{AUTH_AS_SUPER} mirror / / --other {}", new.connect_string());
+    let mirror = format!("{AUTH_AS_SUPER} mirror / / --no-preserve-root --other {}", new.connect_string());
 
     // Mirror while the application works. After 30 rounds in all, its last id is 29.
     let mut live_mirror = zk.start(&format!("{mirror} --follow"));
@@ -338,7 +341,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
     live_mirror.wait_for_exit();
     application.run_rounds(&client, 5);
     client.close().wait().unwrap();
-    stderr_of_success(zk.run(&mirror));
+    stderr_of_success(zk.run(&format!("{mirror} --delete")));
 
     assert_eq!(zk.ok(&format!("{AUTH_AS_SUPER} diff / / --other {}", new.connect_string())), "");
 

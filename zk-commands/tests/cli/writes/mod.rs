@@ -45,7 +45,7 @@ fn server_with_super_user_and_quotas() -> (TestServer, Zk) {
 
 fn connect_as(servers: &str, credentials: &str) -> Client {
     let builder = zk_blocking::builder(servers).unwrap().auth(AuthInfo::new("digest", credentials.as_bytes()));
-    builder.connect().wait().unwrap()
+    builder.default_acl(&Acl::open()).connect().wait().unwrap()
 }
 
 /// Returns the ACL entry that grants everything to the user with the password "pw".

@@ -90,31 +90,40 @@ impl Case {
         let Self { source, target, .. } = self;
         let flag = |is_set: &bool, flag| if *is_set { flag } else { "" };
         let entries = |acl: &[Acl], separator| acl.iter().map(entry_text).collect::<Vec<_>>().join(separator);
-        let options = format!("--max-size {MAX_SIZE} {credentials}");
+        // The cases confirm all changes, or most of them would end before their first write.
+        let options = format!("--max-size {MAX_SIZE} --yes {credentials}");
         let command = match &self.command {
             Command::Mirror { chroots: Some(depths) } => {
                 let (source_chroot, source) = split_chroot(source, depths.source);
                 let (target_chroot, target) = split_chroot(target, depths.target);
                 return format!(
                     "{options} -s {source_address}{source_chroot} mirror {source} {target} \
-                     --other {target_address}{target_chroot}"
+                     --delete --no-preserve-root --other {target_address}{target_chroot}"
                 );
             }
-            Command::Mirror { chroots: None } => format!("mirror {source} {target}"),
+            Command::Mirror { chroots: None } => format!("mirror --delete --no-preserve-root {source} {target}"),
             Command::Copy { is_recursive, overwrites } => {
-                format!("cp {} {} {source} {target}", flag(is_recursive, "-r"), flag(overwrites, "--overwrite"))
+                format!(
+                    "cp --no-preserve-root {} {} {source} {target}",
+                    flag(is_recursive, "-r"),
+                    flag(overwrites, "--overwrite")
+                )
             }
             Command::Import { file, overwrites, .. } => {
-                format!("import {} {target} {file}", flag(overwrites, "--overwrite"))
+                format!("import --no-preserve-root {} {target} {file}", flag(overwrites, "--overwrite"))
             }
             Command::Upload { directory, overwrites, acl } => {
                 let acl: String = acl.iter().map(|entry| format!(" --acl {}", entry_text(entry))).collect();
-                format!("upload -p {} {} {target}{acl}", flag(overwrites, "--overwrite"), directory.display())
+                format!(
+                    "upload --no-preserve-root -p {} {} {target}{acl}",
+                    flag(overwrites, "--overwrite"),
+                    directory.display()
+                )
             }
             Command::Download(directory) => format!("download --overwrite {source} {}", directory.display()),
             Command::Move => format!("mv {source} {target}"),
-            Command::Remove => format!("rm -r {target}"),
-            Command::SetAcls(acl) => format!("acl set -R {target} {}", entries(acl, " ")),
+            Command::Remove => format!("rm --no-preserve-root -r {target}"),
+            Command::SetAcls(acl) => format!("acl set --no-preserve-root -R {target} {}", entries(acl, " ")),
             Command::Set => format!("set {target} {DATA_ARGUMENT}"),
             Command::Create(acl) => format!("create -p {target} {DATA_ARGUMENT} --acl {}", entries(acl, " --acl ")),
         };

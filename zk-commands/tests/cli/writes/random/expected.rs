@@ -63,7 +63,9 @@ impl Case {
         match self.command {
             Command::Create(_) | Command::Download(_) => false,
             Command::Move => is_within(&node.path, &self.source) && !is_ephemeral,
-            Command::Remove | Command::SetAcls(_) | Command::Set => is_in_target,
+            // The root cannot be deleted, so `rm -r /` only empties it.
+            Command::Remove => is_in_target && node.path != "/",
+            Command::SetAcls(_) | Command::Set => is_in_target,
             Command::Mirror { .. } | Command::Copy { .. } | Command::Import { .. } | Command::Upload { .. } => {
                 is_in_target && !is_ephemeral && !self.copies_without_overwrite()
             }

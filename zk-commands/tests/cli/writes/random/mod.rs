@@ -17,7 +17,7 @@ mod tree;
 use std::{
     env,
     ops::Range,
-    sync::{Mutex, OnceLock},
+    sync::{Mutex, OnceLock, PoisonError},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -96,6 +96,9 @@ fn random_cases_have_each_command_and_each_outcome() {
 fn run_with_interruptions(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<Run> {
     const KINDS: [InterruptionKind; 3] =
         [InterruptionKind::Terminate, InterruptionKind::Kill, InterruptionKind::Disconnect];
+    // All cases of a process use the same files.
+    static FILES: Mutex<()> = Mutex::new(());
+    let _files = FILES.lock().unwrap_or_else(PoisonError::into_inner);
     let mut results = Vec::new();
     for seed in seeds {
         let undisturbed = run(seed, None);
