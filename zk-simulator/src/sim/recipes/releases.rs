@@ -287,6 +287,9 @@ impl Worker<Publications> {
                     Freshness::Synced => unless_rejected(followed.ready().await),
                 },
                 |view, promise| match view {
+                    Some(view) if view.is_stale() && promise.allows_stale() => {}
+                    // A rejection does not say whether it is stale.
+                    None if promise.allows_stale() => {}
                     Some(view) => promise.check(CURRENT, view.set_by()),
                     None => promise.check_with(CURRENT, true, |pointer| {
                         self.oracle(|oracle| self.shared.is_unusable(oracle, pointer))

@@ -155,6 +155,9 @@ impl Worker<MapScript> {
                     Freshness::Synced => map.ready().await,
                 },
                 |view, promise| {
+                    if view.is_stale() && promise.allows_stale() {
+                        return;
+                    }
                     for key in KEYS {
                         let path = format!("{MAP}/{key}");
                         match view.entry(key) {

@@ -127,6 +127,9 @@ impl Worker<ValueScript> {
                     Freshness::Synced => unless_rejected(value.ready().await),
                 },
                 |view, promise| match view {
+                    Some(view) if view.is_stale() && promise.allows_stale() => {}
+                    // A rejection does not say whether it is stale.
+                    None if promise.allows_stale() => {}
                     Some(view) => promise.check(path, view.set_by()),
                     None => promise.check_with(path, true, is_invalid),
                 },
