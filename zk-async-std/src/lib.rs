@@ -135,11 +135,12 @@
 //!
 //! | feature | what it adds |
 //! |---|---|
+//! | `recipes` (default) | the module `recipes`, `Client::follow_ensemble`, and the call options `.parents()`, `.protected()` and `.idempotent()` |
 //! | `json` | `recipes::Json`, a codec for the data of nodes |
 //! | `discovery` | `recipes::discovery`, service discovery that is compatible with Curator |
 //! | `tls-ring` | TLS: the module `tls`, and the builder's method `tls` |
 //! | `settings` | client settings from TOML, the environment and the Java client's files |
-//! | `tracing` (the only default) | logs and spans |
+//! | `tracing` (default) | logs and spans |
 //!
 //! The [feature table](zk_proto#features) has the others. In the repository, it is
 //! `zk-proto/docs/features.md`.
