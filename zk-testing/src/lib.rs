@@ -24,7 +24,8 @@
 //! [`TestServer`] serves it on a port of the loopback interface. It gives a real server's answers
 //! in a millisecond, needs no Java, and injects faults on demand.
 //!
-//! [`sim`] runs clients, servers and a network in virtual time, from one seed. The guide in the
+//! The feature `simulator` adds `sim`, which tests the client itself, and is not part of the API.
+//! The guide in the
 //! documentation of `zk-tokio` has a chapter on testing a program with these tools.
 //!
 //! # Features
@@ -50,8 +51,11 @@ pub mod tokio;
 pub use authority::{Authority, Identity};
 #[doc(inline)]
 pub use test_server::TestServer;
+#[cfg(feature = "simulator")]
 #[doc(inline)]
-pub use zk_simulator::{Server, server, sim};
+pub use zk_simulator::sim;
+#[doc(inline)]
+pub use zk_simulator::{Rng, Server, server};
 
 /// The README of the crate. Its code must compile too.
 #[cfg(doctest)]

@@ -18,8 +18,8 @@ use zk_blocking::{
     request::{Create2, Op},
 };
 use zk_testing::{
+    Rng,
     ensemble::{Builder, Server},
-    sim::Rng,
 };
 
 use crate::prelude::*;

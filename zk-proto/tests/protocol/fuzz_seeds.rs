@@ -10,7 +10,7 @@ use std::{
 };
 
 use zk_proto::record::RECORDS;
-use zk_testing::{sim::Rng, size::sized};
+use zk_testing::{Rng, size::sized};
 
 // By path, because the fuzz crates are outside the workspace and depend on libFuzzer.
 #[path = "../../../fuzz/checks/mod.rs"]

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use zk_settings::{Password, Sasl, Settings};
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use crate::support::{Directory, run};
 

@@ -1,7 +1,7 @@
 //! No message shows a password, however its file was mistyped. A seeded property test.
 
 use zk_settings::{Sasl, Settings, SettingsError};
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 /// The parts of the passwords below. No key, and no other value, contains one of them.
 const SECRET_PARTS: [&str; 2] = ["Xq7Zv", "Jw9Kb"];

@@ -1,5 +1,7 @@
 //! A deterministic simulation of clients, servers and the network between them, in virtual time.
 //!
+//! It tests this project's client, and is not part of the API: any release may change it.
+//!
 //! One number, the seed, determines everything in a simulated run: how many servers it has, what
 //! the clients do, how long each byte takes, which connection breaks in the middle of which frame,
 //! which process has a fast clock, when the leader changes. There are no threads and there is no
@@ -58,9 +60,8 @@
 //! ```
 //! # use zk_simulator as zk_testing;
 //! use zk_proto::client::Client;
-//! use zk_testing::sim::{
-//!     self, Application, Config, Oracle, Phase, Process, Rng, Violation, Workload,
-//! };
+//! use zk_testing::Rng;
+//! use zk_testing::sim::{self, Application, Config, Oracle, Phase, Process, Violation, Workload};
 //!
 //! /// All clients increment a counter with conditional writes. No increment may be lost.
 //! struct Counting;
@@ -144,7 +145,7 @@ mod workload;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub use crate::rng::Rng;
+use crate::Rng;
 pub use config::Config;
 pub use faults::{Fault, Faults, Refusal};
 pub use mixed::Mixed;

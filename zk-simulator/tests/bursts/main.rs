@@ -9,7 +9,7 @@ use std::{env, iter, num::NonZero, process::ExitCode, sync::Mutex, thread};
 
 use row::Row;
 
-const USAGE: &str = "usage: cargo test -p zk-simulator --test bursts -- [--large] [CALL...]";
+const USAGE: &str = "usage: cargo test -p zk-simulator --all-features --test bursts -- [--large] [CALL...]";
 
 fn main() -> ExitCode {
     let mut prefixes = Vec::from_iter(env::args().skip(1));

@@ -20,7 +20,8 @@ use programs::Program;
 use run::{Fallible, Measured};
 use table::{Key, LAYOUTS, Layout, Table};
 
-const USAGE: &str = "usage: cargo test -p zk-simulator --test costs -- [--write | --scale 1..1.5] [PROGRAM...]";
+const USAGE: &str =
+    "usage: cargo test -p zk-simulator --all-features --test costs -- [--write | --scale 1..1.5] [PROGRAM...]";
 
 /// What to do with the measured costs. In every mode, the test fails on harm.
 #[derive(Clone, Copy)]

@@ -9,8 +9,8 @@ use zk_proto::{
 };
 use zk_testing::size::sized;
 use zk_testing::{
+    Rng,
     server::{ConnectionId, Options, Server, Version},
-    sim::Rng,
 };
 
 use crate::memory_client::{

@@ -12,7 +12,10 @@ use zk_proto::{
     client::{Builder, Client},
     sasl::{Factory, Mechanism, SaslFailure, Step},
 };
-use zk_testing::sim::{self, Application, Config, Fault, Faults, Mixed, Process, Rng, Workload};
+use zk_testing::{
+    Rng,
+    sim::{self, Application, Config, Fault, Faults, Mixed, Process, Workload},
+};
 
 const EXCEPTION: &str = "expiry after failed logins";
 

@@ -10,8 +10,11 @@ use zk_proto::{
     Limits,
     client::{Builder, Client},
 };
-use zk_testing::sim::{self, Application, Config, Coverage, Fault, Faults, Mixed, Process, Refusal, Rng, Workload};
 use zk_testing::size::sized;
+use zk_testing::{
+    Rng,
+    sim::{self, Application, Config, Coverage, Fault, Faults, Mixed, Process, Refusal, Workload},
+};
 
 /// Runs each seed, and panics if a run fails any of the simulator's checks. Returns the total
 /// coverage.

@@ -7,8 +7,8 @@
 use std::io;
 use std::time::Duration;
 
+use zk_testing::Rng;
 use zk_testing::ensemble::Direction;
-use zk_testing::sim::Rng;
 
 use super::client_process::Writes;
 use super::testbed::Testbed;

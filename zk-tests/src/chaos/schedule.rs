@@ -9,7 +9,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fmt, io};
 
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::faults::{Fault, inject_client_fault, inject_server_fault};
 use super::history::{Time, now, seconds};

@@ -18,7 +18,7 @@ use zk_proto::{
     code::AddWatchMode,
     recipes::{Lock, TreeCache},
 };
-use zk_testing::{TestServer, ensemble::Proxy, sim::Rng};
+use zk_testing::{Rng, TestServer, ensemble::Proxy};
 
 /// The shortest timeout that a real server with a tick of half a second grants.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(1);

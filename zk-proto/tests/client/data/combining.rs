@@ -19,7 +19,7 @@ use zk_proto::{
     recipes::{AtomicNumber, NumberLayout, WriteBatcher},
     request::{Create2, Op, OpResult},
 };
-use zk_testing::{sim::Rng, size::sized, tokio::Cluster};
+use zk_testing::{Rng, size::sized, tokio::Cluster};
 
 #[tokio::test(start_paused = true)]
 async fn a_write_batcher_keeps_up_with_plain_calls() {

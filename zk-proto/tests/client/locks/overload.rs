@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use zk_proto::recipes::{Lock, Semaphore};
-use zk_testing::{sim::Rng, size::sized, tokio::Cluster};
+use zk_testing::{Rng, size::sized, tokio::Cluster};
 
 use crate::support::{cluster::SECOND, fleet::connect};
 

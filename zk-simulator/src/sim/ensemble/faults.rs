@@ -9,7 +9,7 @@ use zk_proto::{
 };
 
 use super::{Ensemble, Leadership, member::State};
-use crate::{server::ServerRole, sim::Rng};
+use crate::{Rng, server::ServerRole};
 
 impl Ensemble {
     /// Crashes a server: its connections break, it accepts no more, and messages in transit to or

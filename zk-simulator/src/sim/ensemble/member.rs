@@ -12,8 +12,8 @@ use super::{
     stall::Stall,
 };
 use crate::{
+    Rng,
     server::{ConnectionId, ForwardedRequest, LeaderReply, Server, ServerRole},
-    sim::Rng,
 };
 
 /// A server with a longer lag than this counts as faulty.

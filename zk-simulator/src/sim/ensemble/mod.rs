@@ -36,8 +36,8 @@ pub(crate) use replication::Transaction;
 pub(crate) use stall::ReleaseOrder;
 
 use crate::{
+    Rng,
     server::{self, ConnectionId, NodeInfo, Peaks, ReadOnly, Server, SessionInfo, WatchInfo},
-    sim::Rng,
 };
 use leadership::Leadership;
 use member::Member;

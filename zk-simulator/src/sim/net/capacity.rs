@@ -15,9 +15,9 @@ use bytes::Bytes;
 use zk_proto::{Instant, record::RequestHeader, wire::Decoder};
 
 use super::{Net, OPERATOR, SimEvent};
-use crate::sim::{
+use crate::{
     Rng,
-    report::{Violation, ensure},
+    sim::report::{Violation, ensure},
 };
 
 /// A long reply is split into segments of at least this size. The client then receives bytes

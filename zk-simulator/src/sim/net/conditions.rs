@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zk_proto::Instant;
 
-use crate::sim::{Rng, faults::Fault};
+use crate::{Rng, sim::faults::Fault};
 
 pub(crate) const PORT: u16 = 2181;
 

@@ -42,7 +42,7 @@ macro_rules! workload {
                 $runs_on_3_4
             })?
 
-            fn begin(&self, _: crate::sim::Rng) -> Box<dyn crate::sim::Application> {
+            fn begin(&self, _: crate::Rng) -> Box<dyn crate::sim::Application> {
                 $script.into_application()
             }
         }

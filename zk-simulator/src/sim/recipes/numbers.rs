@@ -30,13 +30,16 @@ use super::{
     task::{CancelOdds, ClientEnded, Task},
     writes::{Cause, Reported},
 };
-use crate::sim::{
-    Oracle, Rng, Violation,
-    check::{exceptions::Exception, refusal_log::CallScope},
-    futures::{cancel_after_polls, now_or_never},
-    oracle::StallId,
-    report::ensure,
-    workload::LateWrites,
+use crate::{
+    Rng,
+    sim::{
+        Oracle, Violation,
+        check::{exceptions::Exception, refusal_log::CallScope},
+        futures::{cancel_after_polls, now_or_never},
+        oracle::StallId,
+        report::ensure,
+        workload::LateWrites,
+    },
 };
 
 /// A number that all clients add to.

@@ -23,7 +23,10 @@ use super::registry::{AssumedHolds, Entry, Registry};
 use super::script::{Script, Worker};
 use super::task::{ClientEnded, RELEASE_MODES, ReleaseSpec};
 use crate::sim::futures::{unless_stopped, until_phase};
-use crate::sim::{Application, Oracle, Phase, Rng, Violation, Workload, report::ensure};
+use crate::{
+    Rng,
+    sim::{Application, Oracle, Phase, Violation, Workload, report::ensure},
+};
 
 const PATH: &str = "/shared";
 

@@ -14,10 +14,13 @@ use zk_proto::{
 
 use super::Simulation;
 pub use crate::sim::net::{Capacity, Traffic};
-use crate::sim::{
-    Application, Config, Fault, Faults, Process, Rng, Violation, Workload,
-    executor::SpawnQueue,
-    net::{Clock, Close, Direction, Net, OPERATOR, SimIo},
+use crate::{
+    Rng,
+    sim::{
+        Application, Config, Fault, Faults, Process, Violation, Workload,
+        executor::SpawnQueue,
+        net::{Clock, Close, Direction, Net, OPERATOR, SimIo},
+    },
 };
 
 /// A script that takes longer is reported as hung.

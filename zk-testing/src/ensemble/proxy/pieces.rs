@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::Direction;
-use crate::sim::Rng;
+use crate::Rng;
 
 /// Three in four random pieces have at most this many bytes, which is less than most frames.
 const MAX_SMALL_PIECE: usize = 48;

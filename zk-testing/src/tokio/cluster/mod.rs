@@ -23,8 +23,8 @@ use zk_proto::client::{Builder, Client, Driver, Error, Runtime};
 use self::state::{ClusterState, Shared};
 use super::recording::Recording;
 use crate::{
+    Rng,
     server::{Options, Order, Server},
-    sim::Rng,
     test_server::{self, hooks::hooks},
 };
 

@@ -26,7 +26,7 @@ use super::{
     Cluster,
     recording::{Fault, FaultPlan, Injection, Recording, STEP_LIMIT, count, panics},
 };
-use crate::sim::Rng;
+use crate::Rng;
 
 const HOUR: Duration = Duration::from_secs(3600);
 

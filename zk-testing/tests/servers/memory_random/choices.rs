@@ -7,7 +7,7 @@ use zk_proto::{
     record::{Acl, Id},
     wire::Text,
 };
-use zk_testing::{Server, sim::Rng};
+use zk_testing::{Rng, Server};
 
 /// Extends [`Rng`] with more kinds of random choice.
 pub(crate) trait Choose {

@@ -11,9 +11,8 @@ use zk_proto::{
     wire::{Secret, Text},
 };
 use zk_testing::{
-    Server,
+    Rng, Server,
     server::{self, WatchList, WatchMode},
-    sim::Rng,
 };
 
 use crate::memory_random::{

@@ -16,10 +16,9 @@ use request::{Generator, OPEN, Request};
 use session::{Outcome, Session};
 use zk_proto::code::{AddWatchMode, ErrorCode, OpCode};
 use zk_testing::{
-    TestServer,
+    Rng, TestServer,
     ensemble::keeper::{self, Keeper},
     server::Version,
-    sim::Rng,
     test_server::Builder,
 };
 

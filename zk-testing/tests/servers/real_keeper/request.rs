@@ -6,7 +6,7 @@ use zk_proto::{
     record::*,
     wire::{Jute, Secret},
 };
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use crate::memory_client::{encoded, text};
 

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use zk_proto::client::{Builder, Error, ErrorKind};
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 pub(crate) use adapter::Adapter;
 pub(crate) use rounds::recipes;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::TRAFFIC_PASSES;
 

@@ -17,7 +17,7 @@ mod runtimes;
 use std::{collections::VecDeque, env, time::Duration};
 
 use zk_proto::tls::Tls;
-use zk_testing::{Authority, sim::Rng, size::sized};
+use zk_testing::{Authority, Rng, size::sized};
 
 use self::{
     conditions::Conditions,

@@ -5,7 +5,7 @@ use zk_blocking::{
     acl::{Perms, digest_id},
     path,
 };
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::{
     case::{AclOverride, Case, ChrootDepths, Command, MAX_SIZE},

@@ -104,7 +104,7 @@ fn run_with_interruptions(seeds: Range<u64>, interrupt_at: InterruptAt) -> Vec<R
         let undisturbed = run(seed, None);
         let requests = undisturbed.requests;
         results.push(undisturbed);
-        let mut random = Random(zk_testing::sim::Rng::new(seed));
+        let mut random = Random(zk_testing::Rng::new(seed));
         let sampled_request = 1 + random.below(requests.max(1));
         for after_request in 1..=requests {
             if interrupt_at == InterruptAt::OneRequest && after_request != sampled_request {

@@ -12,7 +12,7 @@ mod tree;
 use zk_proto::client::{Client, Error};
 
 use super::task::{Pause, Task};
-use crate::sim::Rng;
+use crate::Rng;
 
 pub use node::NodeCaching;
 pub use tree::{ChildrenCaching, TreeCaching};

@@ -15,9 +15,8 @@ use zk_proto::{
 };
 
 use crate::{
-    TestServer,
+    Rng, TestServer,
     conformance::{TestContext, wait_until, with_timeout},
-    sim::Rng,
 };
 
 /// Returns a builder that uses a recursive watch, and one that watches each node.

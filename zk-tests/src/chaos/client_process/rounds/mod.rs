@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use smol::lock::Barrier;
 use zk_proto::{client::Client, recipes::delete_recursive};
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::Writes;
 use super::recorded_client::RecordedClient;

@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use zk_proto::session::State;
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::phase::Phase;
 use super::recorded_client::{REQUEST_TIMEOUT, RecordedClient};

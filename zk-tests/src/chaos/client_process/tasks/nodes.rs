@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use zk_proto::SessionId;
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::history::{Call, NodeKind, Outcome, Returned};

@@ -9,7 +9,7 @@ use zk_proto::{
     client::{Error, ErrorKind},
     recipes::{Delivery, Queue, Taken, WhenFull, WorkQueue},
 };
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::{Phase, RecordedClient};
 use crate::chaos::client_process::was_deleted_while_claimed;

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use zk_proto::{SessionId, request::OpResult};
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::REGISTERS;

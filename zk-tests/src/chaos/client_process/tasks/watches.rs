@@ -13,7 +13,7 @@ use zk_proto::{
     record::Stat,
     session::{WatchedEvent, WatchedEventKind},
 };
-use zk_testing::sim::Rng;
+use zk_testing::Rng;
 
 use super::{REQUEST_TIMEOUT, RecordedClient, nodes::random_tree_node, registers::random_register};
 use crate::chaos::history::{Observation, now};
