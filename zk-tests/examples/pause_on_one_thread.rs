@@ -17,7 +17,7 @@ use std::{
 use tokio::runtime::{Builder, Runtime};
 use zk_tokio::Limits;
 
-/// A pause needs more than 256 requests in flight.
+/// A pause needs more than 128 reads in flight.
 const REQUESTS: usize = 500;
 
 /// A pause also needs the oldest request to have waited 8 ms longer than a round trip.

@@ -35,6 +35,8 @@ workloads! {
     Writes = "w3",
     /// 256 tasks or threads that each read one by one, on one session.
     Tasks = "w4",
+    /// As [`Tasks`](Self::Tasks), but a tenth of the calls are writes.
+    Mix = "mix",
     /// Reads of 512 kB, 8 in flight. Each payload is dropped when it has arrived.
     LargeReads = "w5",
     /// Writes of 512 kB, 8 in flight.

@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
     Args, LARGE_BYTES, LARGE_DATA, LARGE_NODE, LARGE_WINDOW, Latencies, LatencySampler, Measurement, SMALL_DATA,
-    SMALL_NODE, TASKS, WINDOW, Workload, burst, idle, next_node, watching,
+    SMALL_NODE, TASKS, WINDOW, Workload, burst, idle, is_next_call_a_write, next_node, watching,
 };
 
 /// A client with asynchronous calls. An error ends the program, because only successful calls are
@@ -105,7 +105,8 @@ pub async fn run<C: Client>(args: Args) {
 async fn calls<C: Client>(client: &C, args: &Args, count: usize) -> Latencies {
     match args.workload {
         Workload::OneByOne => return one_by_one(client, count).await,
-        Workload::Tasks => return in_tasks(client, count).await,
+        Workload::Tasks => return in_tasks(client, count, || false).await,
+        Workload::Mix => return in_tasks(client, count, is_next_call_a_write).await,
         Workload::Reads | Workload::TlsReads => reads(client, next_node, SMALL_DATA.len(), count, WINDOW).await,
         Workload::Writes => writes(client, SMALL_NODE, &SMALL_DATA, count, WINDOW).await,
         Workload::LargeReads | Workload::TlsLargeReads => {
@@ -129,19 +130,23 @@ async fn one_by_one<C: Client>(client: &C, count: usize) -> Latencies {
     latencies
 }
 
-/// Spreads `count` reads over [`TASKS`] tasks, each of which reads one node at a time.
-async fn in_tasks<C: Client>(client: &C, count: usize) -> Latencies {
-    async fn task<C: Client>(client: C, count: usize) -> Latencies {
+/// Spreads `count` calls over [`TASKS`] tasks, each of which makes one call at a time.
+async fn in_tasks<C: Client>(client: &C, count: usize, is_write: fn() -> bool) -> Latencies {
+    async fn task<C: Client>(client: C, count: usize, is_write: fn() -> bool) -> Latencies {
         let mut sampler = LatencySampler::default();
         for _ in 0..count {
             sampler.begin();
-            assert_eq!(client.read(next_node()).await.as_ref().len(), SMALL_DATA.len());
+            if is_write() {
+                client.start_write(next_node(), &SMALL_DATA).await;
+            } else {
+                assert_eq!(client.read(next_node()).await.as_ref().len(), SMALL_DATA.len());
+            }
             sampler.end();
         }
         sampler.into_latencies()
     }
 
-    let tasks: Vec<_> = (0..TASKS).map(|_| C::spawn(task(client.clone(), count / TASKS))).collect();
+    let tasks: Vec<_> = (0..TASKS).map(|_| C::spawn(task(client.clone(), count / TASKS, is_write))).collect();
     let mut latencies = Latencies::default();
     for task in tasks {
         latencies.merge(task.await);

@@ -81,6 +81,12 @@ pub fn next_node() -> &'static str {
     &NODES[NEXT.fetch_add(1, Ordering::Relaxed) % WINDOW]
 }
 
+/// Returns whether the next call of [`Workload::Mix`] is a write, which every tenth is.
+pub fn is_next_call_a_write() -> bool {
+    static CALLS: AtomicUsize = AtomicUsize::new(0);
+    CALLS.fetch_add(1, Ordering::Relaxed) % 10 == 0
+}
+
 /// Returns the path of a watched node: 18 bytes.
 pub fn watched_path(number: usize) -> String {
     format!("/watched/{number:09}")

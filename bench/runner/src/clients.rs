@@ -1,7 +1,7 @@
 //! Lists the client programs, and finds out which can run here.
 
 use bench_harness::Workload::{
-    self, Bulk, Bundles, Burst, Idle, LargeReads, LargeWrites, OneByOne, Reads, Rewatch, Tasks, TlsLargeReads,
+    self, Bulk, Bundles, Burst, Idle, LargeReads, LargeWrites, Mix, OneByOne, Reads, Rewatch, Tasks, TlsLargeReads,
     TlsLargeWrites, TlsReads, Tree, Watches, Writes,
 };
 
@@ -37,7 +37,7 @@ pub(crate) struct Client {
     pub(crate) flavour: &'static str,
     pub(crate) speed: Speed,
     pub(crate) threads: Threads,
-    workloads: &'static [Workload],
+    workloads: Vec<Workload>,
 }
 
 impl Client {
@@ -55,24 +55,14 @@ pub(crate) struct Clients {
     pub(crate) missing: Vec<String>,
 }
 
-const ALL: &[Workload] = Workload::ALL;
-/// The number of workloads that need a real server. They come last in [`ALL`].
-const REAL_SERVER_WORKLOADS: usize = 4;
-const WITHOUT_REAL_SERVER: &[Workload] = ALL.split_at(ALL.len() - REAL_SERVER_WORKLOADS).0;
-/// The workloads that need neither TLS nor a real server.
+/// The workloads that all programs have, except `zookeeper`, which lacks the last.
 const BASIC: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch];
-/// [`BASIC`], and the real-server workloads that a program can implement without recipes.
-const EXTENDED: &[Workload] =
-    &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree, Bundles, Bulk, Burst];
+const BASIC_WITHOUT_REWATCH: &[Workload] = BASIC.split_at(BASIC.len() - 1).0;
 /// The workloads that also run with the caller on the main thread.
-const FROM_MAIN: &[Workload] = &[OneByOne, Reads, Writes, Tasks, Tree];
-const FROM_MAIN_WITHOUT_TREE: &[Workload] = &[OneByOne, Reads, Writes, Tasks];
+const FROM_MAIN: &[Workload] = &[OneByOne, Reads, Writes, Tasks];
 const TLS: &[Workload] = &[TlsReads, TlsLargeReads, TlsLargeWrites];
-const BASIC_WITHOUT_REWATCH: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle];
-const BASIC_AND_BURST: &[Workload] =
-    &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Burst];
-const BASIC_AND_TREE: &[Workload] =
-    &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch, Tree];
+/// The real-server workloads that a program can implement without recipes.
+const MANY_NODES: &[Workload] = &[Tree, Bundles, Bulk, Burst];
 
 /// A [`Client`] whose program may be missing.
 #[derive(Clone)]
@@ -83,21 +73,16 @@ struct Candidate {
     flavour: &'static str,
     speed: Speed,
     threads: Threads,
-    workloads: &'static [Workload],
+    workloads: Vec<Workload>,
 }
 
 impl Candidate {
-    fn new(
-        name: &'static str,
-        program: Result<Vec<String>, String>,
-        speed: Speed,
-        workloads: &'static [Workload],
-    ) -> Self {
-        Self { name, program, flavour: "", speed, threads: Threads::Many, workloads }
+    fn new(name: &'static str, program: Result<Vec<String>, String>, speed: Speed, workloads: &[Workload]) -> Self {
+        Self { name, program, flavour: "", speed, threads: Threads::Many, workloads: workloads.to_vec() }
     }
 
     /// Returns the client whose program is the package `client-NAME` of this workspace.
-    fn rust(name: &'static str, speed: Speed, workloads: &'static [Workload]) -> Self {
+    fn rust(name: &'static str, speed: Speed, workloads: &[Workload]) -> Self {
         Self::new(name, find_rust(&format!("client-{name}")), speed, workloads)
     }
 
@@ -110,8 +95,13 @@ impl Candidate {
         Self { threads: Threads::One, ..self }
     }
 
-    fn only(self, workloads: &'static [Workload]) -> Self {
-        Self { workloads, ..self }
+    fn only(self, workloads: &[Workload]) -> Self {
+        Self { workloads: workloads.to_vec(), ..self }
+    }
+
+    fn and(mut self, workloads: &[Workload]) -> Self {
+        self.workloads.extend(workloads);
+        self
     }
 }
 
@@ -119,38 +109,38 @@ impl Candidate {
 /// current-thread and multi-thread runtimes. `main` is the multi-thread runtime with the caller on
 /// the main thread.
 fn candidates() -> Vec<Candidate> {
-    let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, ALL);
-    let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, EXTENDED);
-    let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC_AND_BURST);
-    let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC_AND_BURST);
+    let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, Workload::ALL);
+    let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, BASIC).and(MANY_NODES).and(&[Mix]);
+    let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC).and(&[Burst, Mix]);
+    let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC).and(&[Burst, Mix]);
     let curator = Candidate::new("curator", build_java("Caches", CURATOR_JARS), Speed::Medium, &[Tree]);
     vec![
-        Candidate::rust(BASELINE, Speed::Fast, WITHOUT_REAL_SERVER).single_threaded(),
-        Candidate::rust("zk-blocking", Speed::Fast, BASIC).single_threaded(),
+        Candidate::rust(BASELINE, Speed::Fast, BASIC).and(TLS).single_threaded(),
+        Candidate::rust("zk-blocking", Speed::Fast, BASIC).and(&[Mix]).single_threaded(),
         zk_tokio.variant("zk-tokio-ct", "ct").single_threaded(),
         zk_tokio.variant("zk-tokio-mt", "mt"),
-        zk_tokio.variant("zk-tokio-main", "main").only(FROM_MAIN),
+        zk_tokio.variant("zk-tokio-main", "main").only(FROM_MAIN).and(&[Tree]),
         zk_tokio.variant("zk-tokio-small-nodes", "small-nodes").only(&[Tree]),
         zk_tokio.variant("zk-tokio-walk", "walk").only(&[Tree]),
         zk_tokio.variant("zk-tokio-wide-window", "wide-window").only(&[Burst]),
-        Candidate::rust("zk-async-std", Speed::Fast, BASIC),
+        Candidate::rust("zk-async-std", Speed::Fast, BASIC).and(&[Mix]),
         Candidate::rust("tokio-rustls", Speed::Fast, TLS).single_threaded(),
         zookeeper_client.variant("zookeeper-client-ct", "ct").single_threaded(),
         zookeeper_client.variant("zookeeper-client-mt", "mt"),
-        zookeeper_client.variant("zookeeper-client-main", "main").only(FROM_MAIN),
+        zookeeper_client.variant("zookeeper-client-main", "main").only(FROM_MAIN).and(&[Tree]),
         tokio_zookeeper.variant("tokio-zookeeper-ct", "ct").single_threaded(),
         tokio_zookeeper.variant("tokio-zookeeper-mt", "mt"),
-        tokio_zookeeper.variant("tokio-zookeeper-main", "main").only(FROM_MAIN_WITHOUT_TREE),
+        tokio_zookeeper.variant("tokio-zookeeper-main", "main").only(FROM_MAIN),
         zookeeper_async.variant("zookeeper-async-ct", "ct").single_threaded(),
         zookeeper_async.variant("zookeeper-async-mt", "mt"),
-        zookeeper_async.variant("zookeeper-async-main", "main").only(FROM_MAIN_WITHOUT_TREE),
+        zookeeper_async.variant("zookeeper-async-main", "main").only(FROM_MAIN),
         Candidate::rust("zookeeper", Speed::Medium, BASIC_WITHOUT_REWATCH),
         Candidate::new("c", build_c_client(), Speed::Medium, BASIC),
-        Candidate::new("java", build_java("Client", &[]), Speed::Medium, EXTENDED),
+        Candidate::new("java", build_java("Client", &[]), Speed::Medium, BASIC).and(MANY_NODES),
         curator.variant("curator", "curator-cache"),
         curator.variant("curator-warm", "curator-cache-warm"),
         curator.variant("curator-tree-cache", "tree-cache"),
-        Candidate::new("kazoo", find_kazoo(), Speed::Slow, BASIC_AND_TREE),
+        Candidate::new("kazoo", find_kazoo(), Speed::Slow, BASIC).and(&[Tree]),
     ]
 }
 

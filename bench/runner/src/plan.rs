@@ -77,6 +77,18 @@ const READS: Plan = Plan {
     metrics: &[CPU, RATE, SEGMENTS],
 };
 
+const TASKS: Plan = Plan {
+    name: "tasks",
+    title: "Tasks: 256 tasks or threads share a session, each reads one by one",
+    workload: Workload::Tasks,
+    // Both counts divide evenly among the 256 tasks.
+    operations: 512_000,
+    slow_operations: 20_480,
+    placement: Placement::ClientOnAllCores,
+    delay: None,
+    metrics: &[CPU, RATE, P50, P99, SEGMENTS],
+};
+
 const LARGE_READS: Plan = Plan {
     name: "large-reads",
     title: "Large reads: 512 kB, 8 in flight, dropped at once",
@@ -133,16 +145,12 @@ pub(crate) const PLANS: &[Plan] = &[
     },
     READS,
     Plan { name: "writes", title: "Writes: 1000 of 100 bytes in flight", workload: Workload::Writes, ..READS },
+    TASKS,
     Plan {
-        name: "tasks",
-        title: "Tasks: 256 tasks or threads share a session, each reads one by one",
-        workload: Workload::Tasks,
-        // Both counts divide evenly among the 256 tasks.
-        operations: 512_000,
-        slow_operations: 20_480,
-        placement: Placement::ClientOnAllCores,
-        delay: None,
-        metrics: &[CPU, RATE, P50, P99, SEGMENTS],
+        name: "mix",
+        title: "Mix: 256 tasks or threads share a session, a tenth of their calls are writes",
+        workload: Workload::Mix,
+        ..TASKS
     },
     LARGE_READS,
     Plan {
@@ -276,7 +284,7 @@ impl Plan {
     }
 
     fn runs_on_selected_server(&self, options: &Options) -> bool {
-        let runs_on_mock_and_real = matches!(self.name, "latency" | "reads" | "writes" | "tasks");
+        let runs_on_mock_and_real = matches!(self.name, "latency" | "reads" | "writes" | "tasks" | "mix");
         runs_on_mock_and_real || self.workload.needs_real_server() == options.uses_real_server
     }
 

@@ -8,7 +8,8 @@ use zk_proto::{
 use super::*;
 
 const TIMER_TICK: Duration = Duration::from_millis(1);
-const LONG_WAIT: Duration = Duration::from_millis(8);
+/// The wait after which a pipeline of reads pauses.
+const LONG_WAIT: Duration = Duration::from_millis(2);
 
 /// A client with requests in flight, which the server answers only when the test says so.
 struct Pipeline {
@@ -100,12 +101,45 @@ fn the_replies_of_one_tick_are_read_together() {
 fn a_pause_needs_many_requests_a_long_wait_and_a_small_read() {
     let pauses = |requests, waited, replies| Pipeline::new(pausing(builder()), requests, waited).pauses_after(replies);
 
-    assert!(pauses(258, LONG_WAIT, 1));
-    assert!(!pauses(257, LONG_WAIT, 1));
+    assert!(pauses(130, LONG_WAIT, 1));
+    assert!(!pauses(129, LONG_WAIT, 1));
     assert!(!pauses(500, LONG_WAIT - Duration::from_nanos(1), 1));
     // A reply has 88 bytes, so 94 of them exceed 8 KiB.
     assert!(pauses(500, LONG_WAIT, 93));
     assert!(!pauses(500, LONG_WAIT, 94));
+}
+
+#[test]
+fn the_more_writes_are_in_flight_the_later_the_pause_begins() {
+    // The counts are those after the first reply.
+    let pauses = |reads: usize, writes, waited| {
+        let mut pipeline = Pipeline::new(pausing(builder()), 1, Duration::ZERO);
+        let client = pipeline.driven.client.clone();
+        let _reads = Vec::from_iter((0..reads).map(|_| client.get_data("/").send()));
+        let _writes = Vec::from_iter((0..writes).map(|_| client.set_data("/", b"").send()));
+        pipeline.driven.poll();
+        pipeline.driven.net.advance(waited);
+        pipeline.pauses_after(1)
+    };
+
+    for (reads, writes, millis) in [(129, 0, 2), (128, 1, 4), (150, 50, 4), (299, 101, 8), (0, 257, 8)] {
+        let waited = Duration::from_millis(millis);
+        assert!(pauses(reads, writes, waited), "{reads} reads, {writes} writes");
+        assert!(!pauses(reads, writes, waited - Duration::from_nanos(1)), "{reads} reads, {writes} writes");
+    }
+    for (reads, writes) in [(128, 0), (127, 1), (149, 51), (0, 256)] {
+        assert!(!pauses(reads, writes, Duration::from_millis(50)), "{reads} reads, {writes} writes");
+    }
+}
+
+#[test]
+fn a_sync_delays_the_pause_like_a_write() {
+    let mut pipeline = Pipeline::new(pausing(builder()), 500, Duration::ZERO);
+    let _sync = pipeline.driven.client.sync("/").send();
+    pipeline.driven.poll();
+    pipeline.driven.net.advance(LONG_WAIT);
+
+    assert!(!pipeline.pauses_after(1));
 }
 
 #[test]
