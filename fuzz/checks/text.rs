@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use zk_proto::{
-    Chroot, ConnectString, Server, Servers, Utf16,
+    Chroot, ConnectString, Server, Servers,
     acl::Perms,
     admin::{Member, Word},
     record::Acl,
@@ -19,7 +19,6 @@ use zk_proto::{
 pub fn check(data: &[u8]) {
     let wire = Text::from_wire(Bytes::copy_from_slice(data));
     assert_eq!(wire.as_wire(), data, "`Text` changed the bytes");
-    check_utf_16(data);
     let Ok(text) = str::from_utf8(data) else { return };
     assert_eq!(wire.as_str(), text);
     if let Some(parsed) = check_roundtrip::<ConnectString>(text) {
@@ -40,13 +39,6 @@ pub fn check(data: &[u8]) {
         let max_entries = text.split([',', '\r', '\n']).count();
         assert!((1..=max_entries).contains(&list.len()), "{text:?}");
     }
-}
-
-/// Checks that UTF-16 input is decoded whole. `mark_bytes` is the length of its byte-order mark.
-fn check_utf_16(data: &[u8]) {
-    let Some(encoding) = Utf16::detect(data) else { return };
-    let Some(text) = encoding.decode(data) else { return };
-    assert_eq!(encoding.mark_bytes + 2 * text.encode_utf16().count(), data.len(), "UTF-16 is decoded whole");
 }
 
 /// Parses `text`, and checks that the value can be printed and parsed again.

@@ -41,11 +41,7 @@ pub(crate) fn parent_command(syntax: Command, words: &[OsString]) -> Option<Stri
 
 /// Returns the subcommand whose name results from swapping two neighbouring letters of `typed`.
 fn with_letters_swapped<'a>(parent: &'a Command, typed: &str) -> Option<&'a str> {
-    let swapped = |index: usize| {
-        let mut letters = typed.as_bytes().to_vec();
-        letters.swap(index - 1, index);
-        letters
-    };
-    let mut names = parent.get_subcommands().map(Command::get_name);
-    names.find(|name| name.len() == typed.len() && (1..typed.len()).any(|index| swapped(index) == name.as_bytes()))
+    // A swap is one edit by the first measure, but two by the second.
+    let is_swap = |name: &&str| strsim::osa_distance(name, typed) == 1 && strsim::levenshtein(name, typed) == 2;
+    parent.get_subcommands().map(Command::get_name).find(is_swap)
 }

@@ -167,7 +167,6 @@ pub mod system;
 mod time;
 #[cfg(feature = "tls")]
 pub mod tls;
-mod utf16;
 pub mod wire;
 
 /// The type of node data; re-exported, so that programs need not depend on that crate themselves.
@@ -196,5 +195,3 @@ pub use session::Session;
 #[doc(no_inline)]
 pub use session::{End, Sent, State, WatchedEvent, WatchedEventKind};
 pub use time::Instant;
-#[doc(hidden)]
-pub use utf16::Utf16;

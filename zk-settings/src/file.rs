@@ -1,22 +1,25 @@
-//! Reads settings files up to a size limit, and decodes them from UTF-8, UTF-16 or Latin-1.
+//! Reads settings files up to a size limit, and decodes them.
 
 use std::{path::Path, time::Duration};
 
-use zk_proto::{Utf16, system};
+use encoding_rs::{Encoding, UTF_8, mem::decode_latin1};
+use zk_proto::system;
 
 use crate::error::{SettingsError, display_name};
 
 /// The largest file or text that is read: 1 MiB.
 pub const MAX_FILE_BYTES: usize = 1 << 20;
 
+/// The message for bytes that do not decode. Not part of the API.
+pub const NOT_TEXT: &str = "this is neither UTF-8 nor UTF-16 with a byte-order mark: save the file as UTF-8";
+
 /// How long [`read`] waits for a file that is a pipe, if the caller gives no timeout.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The encoding of a text that is not UTF-16 and has no byte-order mark.
+/// The encoding of a text that has no byte-order mark.
 #[derive(Clone, Copy)]
 pub(crate) enum DefaultEncoding {
     Latin1,
-    /// Invalid bytes become U+FFFD, so that they do no harm in a comment.
     Utf8,
 }
 
@@ -46,24 +49,15 @@ pub(crate) fn decode(name: &str, bytes: &[u8], default_encoding: DefaultEncoding
     if bytes.len() > MAX_FILE_BYTES {
         return Err(SettingsError::new(name, format_args!("it is larger than the limit of {MAX_FILE_BYTES} bytes")));
     }
-    let text = match Utf16::detect(bytes) {
-        Some(encoding) => encoding.decode(bytes),
-        None => Some(decode_8_bit(bytes, default_encoding)),
+    let (text, _, had_errors) = match default_encoding {
+        DefaultEncoding::Latin1 if Encoding::for_bom(bytes).is_none() => (decode_latin1(bytes), UTF_8, false),
+        DefaultEncoding::Latin1 | DefaultEncoding::Utf8 => UTF_8.decode(bytes),
     };
-    match text {
-        // Almost any bytes decode, so a NUL serves as the sign of a binary file.
-        Some(text) if !text.contains('\0') => Ok(text.replace("\r\n", "\n").replace('\r', "\n")),
-        _ => Err(SettingsError::new(name, "it is not a text in UTF-8, UTF-16 or ISO 8859-1")),
-    }
-}
-
-fn decode_8_bit(bytes: &[u8], default_encoding: DefaultEncoding) -> String {
-    const UTF8_BYTE_ORDER_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
-    if let Some(text) = bytes.strip_prefix(UTF8_BYTE_ORDER_MARK) {
-        return String::from_utf8_lossy(text).into_owned();
-    }
-    match default_encoding {
-        DefaultEncoding::Utf8 => String::from_utf8_lossy(bytes).into_owned(),
-        DefaultEncoding::Latin1 => bytes.iter().copied().map(char::from).collect(),
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    // Binary files and other encodings have NULs, which decode without an error.
+    let is_bad = |character| character == '\0' || (had_errors && character == char::REPLACEMENT_CHARACTER);
+    match text.lines().position(|line| line.contains(is_bad)) {
+        Some(index) => Err(SettingsError::at_line(name, index + 1, NOT_TEXT)),
+        None => Ok(text),
     }
 }

@@ -26,8 +26,9 @@
 //! A security setting that this client, or this build of it, does not support is an error that
 //! names the setting. No error and no `Debug` output contains a password or a key.
 //!
-//! A file may have at most [`MAX_FILE_BYTES`], and may be UTF-16, begin with a byte-order mark, and
-//! end its lines with LF, CR LF or CR. Final line breaks are not part of a secret.
+//! A file may have at most [`MAX_FILE_BYTES`], and may end its lines with LF, CR LF or CR. With a
+//! byte-order mark, it is UTF-8 or UTF-16. Without one, properties are ISO 8859-1, as in Java, and
+//! other files are UTF-8. Final line breaks are not part of a secret.
 //!
 //! Relative file names start at the working directory, as in Java. If a file is a pipe, its writer
 //! must close it within [`Settings::connect_timeout`], or 10 s if that is not set.
@@ -54,8 +55,6 @@ mod toml_file;
 mod unknown_variables;
 mod value;
 
-#[doc(hidden)]
-pub use acl::is_secret_of_kafka;
 pub use credentials::{Password, Sasl, parse_auth};
 pub use error::SettingsError;
 pub use file::MAX_FILE_BYTES;
@@ -63,3 +62,13 @@ pub use kerberos::{KerberosLogin, KerberosSettings};
 pub use limits::LimitSettings;
 pub use settings::Settings;
 pub use tls::TlsSettings;
+
+/// What the command `zk` shares with this crate. Not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        acl::is_secret_of_kafka,
+        file::NOT_TEXT,
+        value::{parse_duration, parse_size},
+    };
+}

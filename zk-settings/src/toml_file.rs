@@ -38,10 +38,6 @@ fn parse(name: &str, bytes: &[u8]) -> Result<Settings, SettingsError> {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         SettingsError::at_line(name, line, reason)
     };
-    // `decode` has put this character in place of each invalid byte sequence.
-    if let Some(offset) = text.find(char::REPLACEMENT_CHARACTER) {
-        return Err(error_at(offset, "this is not UTF-8: save the file as UTF-8"));
-    }
     // The error's `Display` would quote the line, which may have a password.
     toml::from_str(&text).map_err(|error| error_at(error.span().map_or(0, |span| span.start), &reason(error.message())))
 }

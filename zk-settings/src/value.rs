@@ -5,11 +5,26 @@ use std::time::Duration;
 /// 24 days: the protocol counts milliseconds in an `i32`, which overflows on the 25th day.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 24 * 3600);
 
-/// Parses `10s`, `500ms`, `1.5s` or `1m 30s`. A bare number is refused, because it means
-/// milliseconds to Java and seconds to `zk`.
+/// Parses a time with units, such as `10s`, `500ms`, `1.5s` or `1m 30s`. Not part of the API.
+///
+/// # Errors
+///
+/// What was expected.
+pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
+    // To `humantime`, `M` means months, but people also type it for minutes.
+    if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("the unit M is ambiguous: write m for minutes");
+    }
+    humantime::parse_duration(text.trim()).map_err(|error| match error {
+        humantime::DurationError::NumberOverflow => "the time is too long, or too precise for its unit",
+        _ => "expected a time with a unit, such as \"10s\", \"500ms\" or \"2m\"",
+    })
+}
+
+/// Parses a timeout. A bare number is refused, because it means milliseconds to Java and seconds to
+/// `zk`.
 pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
-    let duration = humantime::parse_duration(text.trim());
-    checked_duration(duration.map_err(|_| "expected a time with a unit, such as \"10s\", \"500ms\" or \"2m\"")?)
+    checked_duration(parse_duration(text)?)
 }
 
 pub(crate) fn checked_duration(duration: Duration) -> Result<Duration, &'static str> {
@@ -22,21 +37,32 @@ pub(crate) fn checked_duration(duration: Duration) -> Result<Duration, &'static 
     Ok(duration)
 }
 
-/// Parses `1000`, `10k`, `4M` or `4 MiB`. All units are powers of 1,024.
-pub(crate) fn size(text: &str) -> Result<usize, &'static str> {
-    const EXPECTED: &str = "expected a number of bytes above zero, such as 1000, \"10k\" or \"4MiB\"";
+/// Parses `1000`, `10k`, `1.5M` or `4 MiB`. All units are powers of 1,024. Not part of the API.
+///
+/// # Errors
+///
+/// What was expected.
+pub fn parse_size(text: &str) -> Result<usize, &'static str> {
+    const EXPECTED: &str = "expected a number of bytes, such as 1000, \"10k\" or \"4MiB\"";
+    const TOO_LARGE: &str = "the size must be less than 2 GiB";
     let text = text.trim();
-    let (digits, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
-    let unit: usize = match unit.trim_start().to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" | "kb" | "kib" => 1 << 10,
-        "m" | "mb" | "mib" => 1 << 20,
-        "g" | "gb" | "gib" => 1 << 30,
-        _ => return Err(EXPECTED),
-    };
-    let bytes = count(digits).map_err(|_| EXPECTED)?.checked_mul(unit);
-    // The length of a frame is an `i32`.
-    bytes.filter(|bytes| i32::try_from(*bytes).is_ok()).ok_or("the size must be less than 2 GiB")
+    // There are no fractions of a byte, so `1.000` may mean a thousand.
+    if text.contains('.') && !text.contains(['k', 'K', 'm', 'M', 'g', 'G']) {
+        return Err(EXPECTED);
+    }
+    match parse_size::Config::new().with_binary().parse_size(text) {
+        // The length of a frame is an `i32`.
+        Ok(bytes) if i32::try_from(bytes).is_ok() => usize::try_from(bytes).map_err(|_| TOO_LARGE),
+        Ok(_) | Err(parse_size::Error::PosOverflow) => Err(TOO_LARGE),
+        Err(_) => Err(EXPECTED),
+    }
+}
+
+pub(crate) fn size(text: &str) -> Result<usize, &'static str> {
+    match parse_size(text)? {
+        0 => Err("expected a number of bytes above zero"),
+        bytes => Ok(bytes),
+    }
 }
 
 pub(crate) fn count(text: &str) -> Result<usize, &'static str> {

@@ -24,9 +24,8 @@
 //! [`TestServer`] serves it on a port of the loopback interface. It gives a real server's answers
 //! in a millisecond, needs no Java, and injects faults on demand.
 //!
+//! The guide in the documentation of `zk-tokio` has a chapter on testing a program with these tools.
 //! The feature `simulator` adds `sim`, which tests the client itself, and is not part of the API.
-//! The guide in the
-//! documentation of `zk-tokio` has a chapter on testing a program with these tools.
 //!
 //! # Features
 //!

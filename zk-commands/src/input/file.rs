@@ -1,17 +1,13 @@
-//! Opens and reads files within limits of size and time, and creates temporary files.
+//! Opens and reads files within limits of size and time.
 
 use std::{
-    env,
     fs::File,
     io::{self, ErrorKind, Read},
-    path::{Path, PathBuf},
-    process,
+    path::Path,
     time::Duration,
 };
 
 use zk_proto::system;
-
-use crate::platform;
 
 /// How long to wait for a named pipe to open. Opening blocks until the pipe has a writer.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,27 +72,15 @@ impl Limit {
     }
 }
 
-/// Creates a temporary file that only this user can open.
-pub(crate) fn temporary(name: &str) -> io::Result<(PathBuf, File)> {
-    const MAX_NAME_ATTEMPTS: u32 = 100;
-    for attempt in 0..MAX_NAME_ATTEMPTS {
-        let path = env::temp_dir().join(format!("zk-{}-{attempt}-{name}", process::id()));
-        match platform::private_file(&path) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            created => return created.map(|file| (path, file)),
-        }
-    }
-    Err(ErrorKind::AlreadyExists.into())
-}
-
 #[cfg(all(test, unix))]
 mod tests {
     use super::*;
 
     #[test]
     fn neither_a_pipe_without_a_writer_nor_an_endless_device_blocks() {
-        let pipe = env::temp_dir().join(format!("zk-pipe-{}", process::id()));
-        assert!(process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+        let directory = tempfile::tempdir().unwrap();
+        let pipe = directory.path().join("pipe");
+        assert!(std::process::Command::new("mkfifo").arg(&pipe).status().unwrap().success());
 
         let errors = [
             open_within(&pipe, Duration::ZERO).unwrap_err(),
@@ -104,7 +88,6 @@ mod tests {
             Limit::new(9, "for this").read(open(Path::new("/dev/zero")).unwrap()).unwrap_err(),
         ];
 
-        std::fs::remove_file(pipe).unwrap();
         for (error, expected) in errors.iter().zip(["for writing", "not a regular file", "the limit is 9 bytes"]) {
             assert!(error.to_string().contains(expected), "{error}");
         }

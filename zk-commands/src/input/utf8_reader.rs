@@ -1,101 +1,66 @@
-//! Detects whether a text is UTF-8 or UTF-16, and reads it as UTF-8.
+//! Decodes a stream of text.
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, ErrorKind, Read};
 
-use zk_proto::Utf16;
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
+use zk_settings::internal::NOT_TEXT;
 
-/// Converts UTF-8 or UTF-16 to UTF-8 without a byte-order mark. Input that is not detected as
-/// UTF-16 passes through without validation.
+/// Reads UTF-8, or UTF-16 with a byte-order mark, and returns UTF-8 without a mark.
+///
+/// At bad bytes, it returns the text before them, and then fails with `InvalidData`. A NUL counts as
+/// bad, because it is the only sign of UTF-16 without a mark, and of UTF-32.
 pub(crate) struct Utf8Reader<R> {
     raw: R,
-    utf_16: Option<Utf16>,
-    /// Converted text.
+    decoder: Decoder,
     decoded: Vec<u8>,
     /// How many bytes of `decoded` the caller has read.
     read_position: usize,
-    /// The first half of a surrogate pair, whose second half was not read yet.
-    high_surrogate: Option<u16>,
-    /// The first byte of a code unit, whose second byte was not read yet.
-    odd_byte: Option<u8>,
+    next: Next,
 }
 
-impl<R: Read> Utf8Reader<R> {
-    /// Reads the first bytes, and detects the encoding.
-    pub(super) fn new(mut raw: R) -> io::Result<Self> {
-        let mut start = Vec::new();
-        raw.by_ref().take(2).read_to_end(&mut start)?;
-        // Read more only if a longer byte-order mark is possible, because a pipe may block.
-        // The mark of UTF-8 begins with 0xef, and those of UTF-32 with 0 or 0xff.
-        if matches!(start[..], [0 | 0xef | 0xff, _]) {
-            raw.by_ref().take(2).read_to_end(&mut start)?;
-        }
-        let utf_16 = Utf16::detect(&start);
-        let bom_bytes = match start[..] {
-            [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => {
-                return Err(io::Error::other("this is UTF-32: save the file as UTF-8"));
-            }
-            [0xef, 0xbb, 0xbf, ..] => 3,
-            _ => utf_16.map_or(0, |encoding| encoding.mark_bytes),
-        };
-        let mut input =
-            Self { raw, utf_16, decoded: Vec::new(), read_position: 0, high_surrogate: None, odd_byte: None };
-        input.decode(&start[bom_bytes..]);
-        Ok(input)
+/// What follows the decoded text.
+enum Next {
+    More,
+    End,
+    BadBytes,
+}
+
+/// Room for the text of one read, which the decoder may also split.
+const DECODED_BYTES: usize = 8 << 10;
+
+impl<R: BufRead> Utf8Reader<R> {
+    pub(crate) fn new(raw: R) -> Self {
+        Self { raw, decoder: UTF_8.new_decoder(), decoded: Vec::new(), read_position: 0, next: Next::More }
     }
 
-    /// Converts `bytes` to UTF-8, and appends them to `decoded`.
-    fn decode(&mut self, bytes: &[u8]) {
-        let Some(Utf16 { unit: unit_from_bytes, .. }) = self.utf_16 else {
-            self.decoded.extend_from_slice(bytes);
-            return;
-        };
-        for byte in bytes {
-            let Some(first) = self.odd_byte.take() else {
-                self.odd_byte = Some(*byte);
-                continue;
-            };
-            self.push_code_unit(unit_from_bytes([first, *byte]));
+    fn decode_more(&mut self) -> io::Result<()> {
+        let raw = self.raw.fill_buf()?;
+        let is_last = raw.is_empty();
+        self.decoded.resize(DECODED_BYTES, 0);
+        let (result, read, written) = self.decoder.decode_to_utf8_without_replacement(raw, &mut self.decoded, is_last);
+        self.raw.consume(read);
+        let nul = self.decoded[..written].iter().position(|byte| *byte == 0);
+        self.decoded.truncate(nul.unwrap_or(written));
+        self.read_position = 0;
+        if nul.is_some() || matches!(result, DecoderResult::Malformed(..)) {
+            self.next = Next::BadBytes;
+        } else if is_last {
+            self.next = Next::End;
         }
-    }
-
-    /// Appends a UTF-16 code unit to `decoded`. A high surrogate waits for the rest of its pair.
-    fn push_code_unit(&mut self, unit: u16) {
-        let is_high_surrogate = matches!(unit, 0xd800..=0xdbff);
-        if is_high_surrogate && self.high_surrogate.is_none() {
-            self.high_surrogate = Some(unit);
-            return;
-        }
-        let units = self.high_surrogate.take().into_iter().chain([unit]);
-        for character in char::decode_utf16(units) {
-            let character = character.unwrap_or(char::REPLACEMENT_CHARACTER);
-            self.decoded.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-        }
+        Ok(())
     }
 }
 
-impl<R: Read> Read for Utf8Reader<R> {
+impl<R: BufRead> Read for Utf8Reader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.read_position == self.decoded.len() {
-            if self.utf_16.is_none() {
-                // No conversion is needed. `decoded` only held the bytes that `new` examined.
-                self.decoded = Vec::new();
-                self.read_position = 0;
-                return self.raw.read(buffer);
+            match self.next {
+                Next::More => self.decode_more()?,
+                Next::End => return Ok(0),
+                Next::BadBytes => return Err(io::Error::new(ErrorKind::InvalidData, NOT_TEXT)),
             }
-            self.decoded.clear();
-            self.read_position = 0;
-            let mut raw = [0; 4096];
-            let count = self.raw.read(&mut raw)?;
-            if count == 0 {
-                if self.odd_byte.is_some() || self.high_surrogate.is_some() {
-                    return Err(io::Error::other("the text in UTF-16 ends in the middle of a character"));
-                }
-                return Ok(0);
-            }
-            self.decode(&raw[..count]);
         }
-        let count = buffer.len().min(self.decoded.len() - self.read_position);
-        buffer[..count].copy_from_slice(&self.decoded[self.read_position..][..count]);
+        let count = (&self.decoded[self.read_position..]).read(buffer)?;
         self.read_position += count;
         Ok(count)
     }
@@ -103,44 +68,46 @@ impl<R: Read> Read for Utf8Reader<R> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::BufReader;
+
     use super::*;
 
-    fn read(bytes: &[u8]) -> Vec<u8> {
-        let mut text = Vec::new();
-        Utf8Reader::new(bytes).unwrap().read_to_end(&mut text).unwrap();
-        text
+    /// Returns the text, and whether it ended without an error. Both are the same for any size of
+    /// the pieces in which the bytes arrive.
+    fn read(bytes: &[u8]) -> (String, bool) {
+        let [whole, in_pieces] = [1 << 20, 1].map(|piece| {
+            let mut text = Vec::new();
+            let result = Utf8Reader::new(BufReader::with_capacity(piece, bytes)).read_to_end(&mut text);
+            (String::from_utf8(text).unwrap(), result.is_ok())
+        });
+        assert_eq!(whole, in_pieces);
+        whole
     }
 
     #[test]
     fn text_is_the_same_in_every_encoding() {
-        for text in ["", "a", "ab", "größe\r\n😀 and more\n"] {
-            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-            for bytes in [
-                text.as_bytes().to_vec(),
-                [b"\xef\xbb\xbf", text.as_bytes()].concat(),
-                [b"\xff\xfe", &little[..]].concat(),
-                [b"\xfe\xff", &big[..]].concat(),
-                // UTF-16 is detected even without a byte-order mark.
-                little,
-                big,
-            ] {
-                assert_eq!(read(&bytes), text.as_bytes(), "{bytes:?}");
+        for text in ["", "a", "ab", "größe\r\n😀 and more\n", &"a€".repeat(DECODED_BYTES)] {
+            let marked = format!("\u{feff}{text}");
+            let little = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_le_bytes));
+            let big = Vec::from_iter(marked.encode_utf16().flat_map(u16::to_be_bytes));
+            for bytes in [text.as_bytes(), marked.as_bytes(), &little, &big] {
+                assert_eq!(read(bytes), (text.to_owned(), true));
             }
         }
     }
 
     #[test]
-    fn utf_32_is_refused() {
-        assert!(Utf8Reader::new(&b"\xff\xfe\0\0a\0\0\0"[..]).is_err());
-    }
-
-    #[test]
-    fn binary_data_passes_unchanged_and_truncated_utf_16_is_an_error() {
-        assert_eq!(read(b"caf\xe9\xff"), b"caf\xe9\xff");
-        // Cut inside a code unit, and inside a surrogate pair.
-        for cut in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\x3d\xd8"] {
-            assert!(Utf8Reader::new(cut).unwrap().read_to_end(&mut Vec::new()).is_err());
+    fn bad_bytes_are_an_error_after_the_text_before_them() {
+        for (what, bytes, before) in [
+            ("ISO 8859-1", &b"caf\xe9 noir"[..], "caf"),
+            ("a cut in UTF-8", b"caf\xc3", "caf"),
+            ("a cut in a code unit", b"\xff\xfea\0b", "a"),
+            ("a cut in a surrogate pair", b"\xff\xfea\0\x3d\xd8", "a"),
+            ("half of a surrogate pair", b"\xff\xfea\0\x3d\xd8b\0", "a"),
+            ("UTF-16 without a mark", b"a\0b\0", "a"),
+            ("UTF-32", b"\xff\xfe\0\0a\0\0\0", ""),
+        ] {
+            assert_eq!(read(bytes), (before.to_owned(), false), "{what}");
         }
     }
 }

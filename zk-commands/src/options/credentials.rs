@@ -44,11 +44,12 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
         text => text?,
     };
     let mut all = Vec::new();
-    for (number, line) in (1..).zip(split_lines(&text)) {
+    for line in file.lines_of(text) {
+        let (number, line) = line.map_err(|failure| failure.about("--auth-file"))?;
         let position = file.line(number);
         let invalid =
             |message: &str| Failure::new(Exit::Usage, format_args!("{message} ({position})")).about("--auth-file");
-        let line = line.trim_ascii_start();
+        let line = line.as_bytes().trim_ascii_start();
         if line.is_empty() || line.starts_with(b"#") {
             continue;
         }
@@ -72,19 +73,13 @@ fn looks_like_credentials(path: &Path) -> bool {
     name.split(|byte| b"\r\n".contains(byte)).any(|line| parse_auth(line).is_ok())
 }
 
-/// Splits text at each LF, CRLF or CR.
-fn split_lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let lines = text.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    lines.flat_map(|line| line.split(|byte| *byte == b'\r'))
-}
-
 /// Reads a file of at most `MAX_FILE_BYTES` after decompression. Pass a `timeout` for a pipe, which
 /// could block forever.
 fn read(file: &Source, timeout: Option<Duration>) -> Result<Vec<u8>, Failure> {
     let source = file.clone();
     let read = move || {
         let mut text = Vec::new();
-        source.open()?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut text).about(&source)?;
+        source.open_binary()?.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut text).about(&source)?;
         if text.len() > MAX_FILE_BYTES {
             return Err(
                 Failure::usage(format_args!("it is larger than the limit of {MAX_FILE_BYTES} bytes")).about(source)

@@ -6,55 +6,30 @@ use std::{borrow::Cow, time::Duration};
 
 use jiff::Timestamp;
 use zk_proto::SessionId;
+use zk_settings::internal::parse_duration;
+pub(crate) use zk_settings::internal::parse_size as size;
 
-/// Parses `10s`, `500ms`, `1.5s`, `2m`, `1h` or `7d`. A number without a unit means seconds.
+/// Parses a time as settings do, such as `500ms` or `1m 30s`. A number without a unit means seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    const EXPECTED: &str = "expected a time such as 10s, 500ms or 2m";
-    let unit_start = text.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_start);
-    let seconds_per_unit = match unit {
-        "ms" => 0.001,
-        "" | "s" => 1.0,
-        "m" => 60.0,
-        "h" => 3600.0,
-        "d" => 86_400.0,
-        _ => return Err(EXPECTED.into()),
+    let time = match bare_number(text) {
+        Some(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| "the time is too long")?,
+        None => parse_duration(text)?,
     };
-    let number: f64 = number.parse().map_err(|_| EXPECTED)?;
-    match Duration::try_from_secs_f64(number * seconds_per_unit) {
-        Ok(Duration::ZERO) => Err("the time must be greater than zero".into()),
-        Ok(duration) => Ok(duration),
-        Err(_) => Err("the time is too long".into()),
-    }
+    if time.is_zero() { Err("the time must be greater than zero".into()) } else { Ok(time) }
+}
+
+fn bare_number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|_| text.chars().all(|character| character.is_ascii_digit() || character == '.'))
 }
 
 /// Like [`duration`], for a time that people count in different units, such as a node's age:
 /// `find -mtime 3` means days, and zkCli's `create -t 3` means milliseconds.
 pub(crate) fn duration_with_unit(text: &str) -> Result<Duration, String> {
     let time = duration(text)?;
-    if !text.ends_with(char::is_alphabetic) {
+    if bare_number(text).is_some() {
         return Err(format!("the time needs a unit: {text}ms, {text}s, {text}m, {text}h or {text}d"));
     }
     Ok(time)
-}
-
-/// Parses a number of bytes: `1000`, `10k` or `4M`. `k` is 1024, and `M` is 1024 × 1024.
-pub(crate) fn size(text: &str) -> Result<usize, String> {
-    const EXPECTED: &str = "expected a number of bytes such as 1000, 10k or 4M";
-    let digits = text.trim_end_matches(|character: char| !character.is_ascii_digit());
-    let unit = match &text[digits.len()..] {
-        "" => 1,
-        "k" | "K" => 1 << 10,
-        "m" | "M" => 1 << 20,
-        _ => return Err(EXPECTED.into()),
-    };
-    // `parse` would accept a leading plus sign.
-    if digits.starts_with('+') {
-        return Err(EXPECTED.into());
-    }
-    let number: usize = digits.parse().map_err(|_| EXPECTED)?;
-    // A size must fit the `i32` length prefix of a ZooKeeper frame.
-    number.checked_mul(unit).filter(|size| i32::try_from(*size).is_ok()).ok_or_else(|| "the size is too large".into())
 }
 
 /// Parses a session id as ZooKeeper prints it, such as `0x10000f1b2c40001`.
@@ -124,10 +99,16 @@ mod tests {
             ("1h", 3_600_000),
             ("2d", 172_800_000),
             ("7", 7_000),
+            (".25", 250),
+            ("1m 30s", 90_000),
+            ("1 s", 1_000),
+            ("5w", 35 * 86_400_000),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for text in ["", "s", "1w", "-1s", "1 s", "0", "0ms", "1.2.3s", "99999999999999999999999h"] {
+        for text in
+            ["", "s", "1x", "-1s", "1 30", "1m 30", "5M", "1,5s", "0", "0ms", "1.2.3s", "99999999999999999999999h"]
+        {
             assert!(duration(text).is_err(), "{text}");
         }
     }
@@ -140,10 +121,18 @@ mod tests {
 
     #[test]
     fn sizes_have_units() {
-        for (text, bytes) in [("0", 0), ("1000", 1000), ("10k", 10_240), ("4M", 4 << 20)] {
+        for (text, bytes) in [
+            ("0", 0),
+            ("1000", 1000),
+            ("10k", 10_240),
+            ("4M", 4 << 20),
+            ("4MiB", 4 << 20),
+            ("1.5M", 3 << 19),
+            ("1 kB", 1024),
+        ] {
             assert_eq!(size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "k", "-1", "+1", "1.5M", "1 k", "4G", "2048M", "99999999999999999999"] {
+        for text in ["", "k", "-1", "1.000", "1,000", "4G", "2048M", "99999999999999999999"] {
             assert!(size(text).is_err(), "{text}");
         }
     }

@@ -5,7 +5,7 @@ use crate::prelude::*;
 #[test]
 fn a_wrong_command_line_exits_with_2() {
     let zk = Zk::without_server();
-    for line in ["", "frobnicate", "get", "stat", "set /a", "set /a x -f y", "rm --version x /a", "--timeout 1y ls"] {
+    for line in ["", "frobnicate", "get", "stat", "set /a", "set /a x -f y", "rm --version x /a", "--timeout 1x ls"] {
         zk.run(line).fails(exit::USAGE, &[]);
     }
     zk.run("set /a").fails(exit::USAGE, &["no data"]);

@@ -13,7 +13,6 @@ fn encodings(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("crlf", with_crlf.clone().into_bytes()),
         ("utf-16le", [0xfeff].into_iter().chain(units(&with_crlf)).flat_map(u16::to_le_bytes).collect()),
         ("utf-16be", [0xfeff].into_iter().chain(units(text)).flat_map(u16::to_be_bytes).collect()),
-        ("utf-16le without a BOM", units(text).into_iter().flat_map(u16::to_le_bytes).collect()),
     ]
 }
 
@@ -70,6 +69,50 @@ fn text_in_another_encoding_is_refused_with_its_line() {
     zk.run(&format!("import /a {}", temp_file("utf-32", &utf32)))
         .fails(exit::ERROR, &["utf-32: ", "save the file as UTF-8"]);
     assert!(server.get("/a").is_none());
+}
+
+#[test]
+fn bad_bytes_are_refused_by_each_command_that_reads_text() {
+    let (server, zk) = in_memory();
+    let utf_16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    for (command, start, end, code) in [
+        ("import /a", r#"[{"path":"/","data":"a"#, r#"b"}]"#, exit::ERROR),
+        ("multi", "create /a a", "b\n", exit::USAGE),
+        ("create /a --acl auth::cdrwa --auth-file", "digest:bob:a", "b\n", exit::USAGE),
+    ] {
+        let half_a_character = [&utf_16(&format!("\u{feff}{start}"))[..], b"\x00\xd8", &utf_16(end)].concat();
+        let latin_1 = [start.as_bytes(), b"\xf6", end.as_bytes()].concat();
+        let without_mark = utf_16(&format!("{start}{end}"));
+
+        for contents in [half_a_character, latin_1, without_mark] {
+            let file = temp_file("bad-bytes", &contents);
+            zk.run(&format!("{command} {file}")).fails(code, &[&file, "save the file as UTF-8"]);
+        }
+    }
+    assert!(server.get("/a").is_none());
+}
+
+#[test]
+fn a_cr_without_an_lf_is_refused_because_a_comment_would_hide_the_next_line() {
+    let (server, zk) = in_memory();
+    for command in ["multi", "shell"] {
+        zk.run_with_stdin(command, "# first\rcreate /a\r").fails(exit::USAGE, &["line 1: ", "a CR without an LF"]);
+    }
+    let credentials = temp_file("cr-auth", b"digest:bob:hunter2\rdigest:ann:x\n");
+    zk.run(&format!("--auth-file {credentials} create /a")).fails(exit::USAGE, &["line 1: ", "a CR without an LF"]);
+    assert!(server.get("/a").is_none());
+}
+
+#[test]
+fn times_and_sizes_are_written_as_in_settings() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a data");
+
+    let options = ["--max-size", "4MiB", "--session-timeout", "1m 30s"];
+    assert_eq!(zk.command(&[&options[..], &["get", "/a"]].concat()).output().unwrap().stdout, b"data");
+    // Unlike a timeout, an age may exceed 24 days.
+    assert_eq!(zk.ok("find /a --newer 90days"), "/a\n");
+    zk.run("find /a --older 30M").fails(exit::USAGE, &["write m for minutes"]);
 }
 
 #[test]

@@ -31,7 +31,8 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Chooses which servers to trust, and which certificate to present. Made by [`Tls::builder`].
 ///
-/// Texts are PEM, in UTF-8 or UTF-16. Their line breaks may be of any kind, escaped as a literal
+/// Texts are PEM, in UTF-8, or in UTF-16 with a byte-order mark.
+/// Their line breaks may be of any kind, escaped as a literal
 /// `\n`, or missing. Each text may contain other objects too, and the builder finds the key and the
 /// certificate that belong together. Instead of the name of a file, the text itself is accepted
 /// too. The feature `tls-stores` adds encrypted private keys, and key stores (PKCS #12 and JKS).

@@ -1,7 +1,7 @@
 //! A lenient PEM parser.
 //!
-//! Editors, web forms and CI variables often alter PEM: it may arrive in UTF-16, with a byte-order
-//! mark, with other line breaks, with a literal `\n`, or without any line break. The Base64 between
+//! Editors, web forms and CI variables often alter PEM: it may arrive with a byte-order mark, as UTF-16
+//! with one, with other line breaks, with a literal `\n`, or without any line break. The Base64 between
 //! the `BEGIN` and `END` markers survives all of that. So the parser ignores white space between
 //! the markers, and treats everything outside them as a comment.
 //!
@@ -9,9 +9,8 @@
 
 use alloc::borrow::Cow;
 
+use encoding_rs::UTF_8;
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
-
-use crate::Utf16;
 
 const BEGIN: &[u8] = b"-----BEGIN";
 const END: &[u8] = b"-----END";
@@ -98,9 +97,12 @@ struct Object<'a> {
 /// # Errors
 ///
 /// Returns a message, which the caller prefixes with the name of the input.
-pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, String> {
-    let text = utf16_to_ascii(text);
-    let objects = parse_objects(&text)?;
+pub(super) fn read<T: PemObject>(file: &[u8], kind: Kind) -> Result<Vec<T>, String> {
+    let text = to_utf8(file);
+    let objects = parse_objects(text.as_bytes())?;
+    if objects.is_empty() {
+        return Err(describe_non_pem(kind, file, &text).into());
+    }
     let mut found = Vec::new();
     for object in objects.iter().filter(|object| object.is(kind)) {
         // A key in OpenSSL's traditional encrypted format has the label of an unencrypted key, so
@@ -113,24 +115,24 @@ pub(super) fn read<T: PemObject>(text: &[u8], kind: Kind) -> Result<Vec<T>, Stri
         };
         found.push(decoded);
     }
-    if found.is_empty() { Err(describe_missing(kind, &text, &objects)) } else { Ok(found) }
+    if found.is_empty() { Err(describe_missing(kind, &objects)) } else { Ok(found) }
 }
 
 pub(super) fn contains(text: &[u8], kind: Kind) -> bool {
-    parse_objects(&utf16_to_ascii(text)).is_ok_and(|objects| objects.iter().any(|object| object.is(kind)))
+    parse_objects(to_utf8(text).as_bytes()).is_ok_and(|objects| objects.iter().any(|object| object.is(kind)))
 }
 
 /// Returns the label of each encrypted private key, and its body without white space.
 #[cfg(feature = "tls-stores")]
 pub(super) fn encrypted_keys(text: &[u8]) -> Result<Vec<(&'static str, Vec<u8>)>, String> {
-    let text = utf16_to_ascii(text);
-    let keys = parse_objects(&text)?.into_iter().filter(Object::is_encrypted_key);
+    let text = to_utf8(text);
+    let keys = parse_objects(text.as_bytes())?.into_iter().filter(Object::is_encrypted_key);
     Ok(keys.map(|key| (key.label.unwrap_or_default(), key.compact_body())).collect())
 }
 
 #[cfg(feature = "tls-stores")]
 pub(super) fn has_begin_marker(text: &[u8]) -> bool {
-    find(&utf16_to_ascii(text), BEGIN).is_some()
+    find(to_utf8(text).as_bytes(), BEGIN).is_some()
 }
 
 /// Decodes the Base64 of an object, by wrapping it in clean markers for the parser of rustls.
@@ -141,10 +143,7 @@ pub(super) fn decode<T: PemObject>(label: &str, base64: &[u8]) -> Option<T> {
 }
 
 /// Describes what the text contains instead of the wanted object.
-fn describe_missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
-    if objects.is_empty() {
-        return describe_non_pem(kind, text).into();
-    }
+fn describe_missing(kind: Kind, objects: &[Object<'_>]) -> String {
     if kind == Kind::PrivateKey {
         for object in objects {
             match object.label {
@@ -165,7 +164,8 @@ fn describe_missing(kind: Kind, text: &[u8], objects: &[Object<'_>]) -> String {
 /// Returns whether the user gave a file's contents in place of its `name`: PEM, a part of PEM, or
 /// Base64 of PEM or of a key store.
 pub(super) fn looks_like_contents(name: &[u8]) -> bool {
-    let name = &*utf16_to_ascii(name);
+    let name = to_utf8(name);
+    let name = name.as_bytes();
     let is_base64 = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/=\\ \r\n\t".contains(byte);
     // Keys and certificates are DER sequences. Their first byte, 0x30, makes the Base64 begin with
     // "MA" to "MP". Even the shortest key has 64 Base64 characters.
@@ -174,10 +174,11 @@ pub(super) fn looks_like_contents(name: &[u8]) -> bool {
     find(name, DASHES).is_some() || (is_encoded && name.len() >= 64 && name.iter().all(is_base64))
 }
 
-/// Describes a text without any marker.
-fn describe_non_pem(kind: Kind, text: &[u8]) -> &'static str {
-    match text.trim_ascii_start() {
-        [] => "it is empty",
+/// Describes a file whose decoded `text` has no marker.
+fn describe_non_pem(kind: Kind, file: &[u8], text: &str) -> &'static str {
+    let text = text.trim_ascii_start();
+    match file {
+        _ if text.is_empty() => "it is empty",
         // The magic numbers of JKS and JCEKS.
         [0xFE, 0xED, 0xFE, 0xED, ..] | [0xCE, 0xCE, 0xCE, 0xCE, ..] => {
             "it is a Java key store instead of PEM: give it as a key store (`KeyStore`, feature `tls-stores`)"
@@ -190,7 +191,8 @@ fn describe_non_pem(kind: Kind, text: &[u8]) -> &'static str {
             "it is binary instead of PEM: convert it by `openssl x509 -inform DER` for a certificate or \
             `openssl pkey -inform DER` for a key, or give PKCS #12 as a key store (`KeyStore`, feature `tls-stores`)"
         }
-        text if text.starts_with(BASE64_PEM_PREFIX) => {
+        _ if text.contains('\0') => "it is not PEM in UTF-8, or in UTF-16 with a byte-order mark",
+        _ if text.as_bytes().starts_with(BASE64_PEM_PREFIX) => {
             "it is Base64 of a PEM text, as in a secret of Kubernetes: decode it by `base64 -d`"
         }
         _ => "it is not PEM: it has no line like -----BEGIN CERTIFICATE-----",
@@ -238,12 +240,10 @@ impl Object<'_> {
     }
 }
 
-/// Converts UTF-16 to ASCII, which is all that PEM needs. Returns any other text unchanged.
-fn utf16_to_ascii(text: &[u8]) -> Cow<'_, [u8]> {
-    let Some(encoding) = Utf16::detect(text) else { return Cow::Borrowed(text) };
-    let units = encoding.units(text);
-    // Text outside the markers may be non-ASCII. Such code units become 0xFF, which is ignored.
-    Cow::Owned(units.map(|unit| u8::try_from(unit).ok().filter(u8::is_ascii).unwrap_or(u8::MAX)).collect())
+/// Decodes UTF-16 if a byte-order mark says so. Bad bytes need no error here: outside the markers
+/// they are part of a comment, and between them they damage the object.
+fn to_utf8(file: &[u8]) -> Cow<'_, str> {
+    UTF_8.decode(file).0
 }
 
 fn parse_objects(mut text: &[u8]) -> Result<Vec<Object<'_>>, String> {

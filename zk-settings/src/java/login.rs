@@ -145,10 +145,6 @@ impl Options<'_> {
     /// Removes an option, and returns its value with each `${name}` expanded.
     fn take(&mut self, key: &'static str) -> Result<Option<String>, SettingsError> {
         let Some(OptionValue { text: value, .. }) = self.module.options.remove(key) else { return Ok(None) };
-        // `file::decode` has replaced invalid UTF-8 with this character.
-        if value.contains(char::REPLACEMENT_CHARACTER) {
-            return Err(self.error(key, "this is not UTF-8: save the file as UTF-8"));
-        }
         let reason = "it has a ${…} that is not set: there are only user.home, user.name, user.dir and /";
         expand(&value).map(Some).ok_or_else(|| self.error(key, reason))
     }

@@ -31,7 +31,7 @@ const SECURITY_PREFIXES: [&str; 5] =
     ["javax.net.ssl.", "java.security.", "ssl.keyStore.", "ssl.trustStore.", "client.secure"];
 
 /// A key with up to this many wrong letters still counts as the one that was meant.
-const MAX_TYPOS: u8 = 2;
+const MAX_TYPOS: usize = 2;
 
 /// Returns whether a key is, or was meant to be, a security setting of a ZooKeeper client.
 pub(super) fn is_security_setting(key: &str) -> bool {
@@ -42,7 +42,7 @@ pub(super) fn is_security_setting(key: &str) -> bool {
         return true;
     }
     let key = key.trim_start_matches("-D").to_ascii_lowercase();
-    let resembles = |text: &str, wanted: &str| is_within_edit_distance(text.as_bytes(), wanted.as_bytes(), MAX_TYPOS);
+    let resembles = |text: &str, wanted: &str| strsim::levenshtein(text, wanted) <= MAX_TYPOS;
     // These two switches turn on TLS and ACLs. Comparing the whole key also catches a typo in the
     // security word itself, as in `zookeeper.client.scure`.
     if resembles(&key, "zookeeper.client.secure") || resembles(&key, "zookeeper.set.acl") {
@@ -57,19 +57,4 @@ pub(super) fn is_security_setting(key: &str) -> bool {
     }
     let Some((first_segment, rest)) = key.split_once('.') else { return false };
     resembles(first_segment, "zookeeper") && has_security_word(rest)
-}
-
-/// Returns whether at most `edits` one-byte edits turn `text` into `wanted`.
-fn is_within_edit_distance(text: &[u8], wanted: &[u8], edits: u8) -> bool {
-    let common = text.iter().zip(wanted).take_while(|(one, other)| one == other).count();
-    let text = &text[common..];
-    let wanted = &wanted[common..];
-    if text.is_empty() || wanted.is_empty() {
-        return text.len().max(wanted.len()) <= usize::from(edits);
-    }
-    let Some(edits_left) = edits.checked_sub(1) else { return false };
-    // Insert, delete or replace the first byte.
-    is_within_edit_distance(text, &wanted[1..], edits_left)
-        || is_within_edit_distance(&text[1..], wanted, edits_left)
-        || is_within_edit_distance(&text[1..], &wanted[1..], edits_left)
 }

@@ -87,7 +87,8 @@ fn an_error_names_the_problem_and_its_line() {
         ("session_timeout = 30000", "a time with a unit"),
         ("session_timeout = '0s'", "greater than zero"),
         // A capital `M` means months.
-        ("session_timeout = '5M'", "limit of 24 days"),
+        ("session_timeout = '5M'", "write m for minutes"),
+        ("session_timeout = '25days'", "limit of 24 days"),
         ("limits.send_frame_bytes = '2G'", "less than 2 GiB"),
         ("limits.watches = -1", "above zero"),
         ("read_only = 'yes'", "true or false"),
@@ -124,9 +125,10 @@ fn encoding_and_line_endings_do_not_matter() {
     for contents in encoding_variants(EXAMPLE) {
         assert_eq!(Settings::from_toml(&contents), Ok(toml(EXAMPLE)), "{contents:?}");
     }
-    assert_error_contains(Settings::from_toml(b"\njaas = 'caf\xe9'"), &["line 2", "not UTF-8"]);
+    assert_error_contains(Settings::from_toml(b"\njaas = 'caf\xe9'"), &["line 2", "save the file as UTF-8"]);
+    assert_error_contains(Settings::from_toml(b"# caf\xe9"), &["line 1", "save the file as UTF-8"]);
     // These are the first bytes of a JKS key store, as if the user had named the wrong file.
-    assert_error_contains(Settings::from_toml(b"\xfe\xed\xfe\xed\0\0\0\x02"), &["not a text"]);
+    assert_error_contains(Settings::from_toml(b"\xfe\xed\xfe\xed\0\0\0\x02"), &["neither UTF-8 nor UTF-16"]);
 }
 
 #[test]

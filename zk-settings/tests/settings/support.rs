@@ -58,8 +58,6 @@ pub(crate) fn encoding_variants(text: &str) -> Vec<Vec<u8>> {
     vec![
         utf_16(&format!("\u{feff}{windows}"), u16::to_le_bytes),
         utf_16(&with_bom, u16::to_be_bytes),
-        utf_16(text, u16::to_le_bytes),
-        utf_16(text, u16::to_be_bytes),
         windows.into(),
         with_bom.into(),
         text.replace('\n', "\r").into(),

@@ -12,8 +12,10 @@ use std::{
     sync::OnceLock,
 };
 
+use tempfile::TempDir;
+
 use super::{Proxy, launch::ports::loopback};
-use crate::temp_dir::TempDir;
+use crate::temp_dir::private_temp_dir;
 
 const PROGRAM_VARIABLE: &str = "ZK_TEST_KEEPER";
 
@@ -57,7 +59,7 @@ pub struct Keeper {
 impl Keeper {
     /// Starts an empty Keeper. It serves clients when this returns.
     pub fn start() -> Self {
-        let folder = TempDir::new().expect("the temporary directory is writable");
+        let folder = private_temp_dir().expect("the temporary directory is writable");
         let (process, address) = spawn(folder.path());
         Self { folder, process, proxy: Proxy::start(address).expect("a port is free") }
     }

@@ -3,7 +3,6 @@
 use std::{
     env,
     ffi::OsString,
-    fs,
     io::Write,
     path::{Path, PathBuf},
     process::Command,
@@ -11,6 +10,7 @@ use std::{
 
 use clap::Args;
 use serde_json::json;
+use tempfile::TempPath;
 use zk_blocking::Wait;
 use zk_proto::{
     client::{Error, ErrorKind},
@@ -22,7 +22,7 @@ use zk_proto::{
 use crate::{
     child,
     failure::{About, Exit, Failure, Needs},
-    input::{file, gzip::Gzip, node_path::NodePath, words::words},
+    input::{file, gzip::Gzip, node_path::NodePath},
     note::note,
     options::Options,
     output::json,
@@ -53,14 +53,13 @@ impl Edit {
                 let message = "the data is not text, and an editor may damage it: use --gzip if it is compressed, or zk get and zk set -f FILE";
                 return Err(Failure::new(Exit::Other, message).about(&self.path));
             }
-            let draft = Draft::new(&self.path, &data)?;
-            run_editor(&draft.path)?;
+            let draft = create_draft(&self.path, &data)?;
+            run_editor(&draft)?;
             // Read the file back, up to a size limit. On failure, keep it so that no edit is lost.
-            let mut edited = match file::open_regular(&draft.path).and_then(|file| self.gzip.limit(options).read(file))
-            {
+            let mut edited = match file::open_regular(&draft).and_then(|file| self.gzip.limit(options).read(file)) {
                 Ok(edited) => edited,
                 Err(error) => {
-                    return Err(Failure::from(error).with_note("the file stays").about(draft.keep().display()));
+                    return Err(Failure::from(error).with_note("the file stays").about(keep(draft).display()));
                 }
             };
             // Remove a final newline that the editor has added.
@@ -73,7 +72,7 @@ impl Edit {
             }
             let stat = match self.write(session, &self.gzip.pack(edited)?, &stat) {
                 Ok(stat) => stat,
-                Err(error) => return Err(self.write_failure(error, &draft.keep())),
+                Err(error) => return Err(self.write_failure(error, &keep(draft))),
             };
             session.output.print_if_json(|| json!({ "path": &*self.path, "stat": json::stat(&stat) }))
         })
@@ -122,7 +121,7 @@ fn editor() -> Result<Command, Failure> {
     if Path::new(&editor).is_file() {
         return Ok(Command::new(editor));
     }
-    let words = words(&editor.to_string_lossy()).map_err(Failure::usage).about(name)?;
+    let words = editor_words(&editor.to_string_lossy()).about(name)?;
     let [program, arguments @ ..] = words.as_slice() else {
         return Err(Failure::usage("the variable names no editor").about(name));
     };
@@ -131,31 +130,33 @@ fn editor() -> Result<Command, Failure> {
     Ok(command)
 }
 
-/// A file for the editor. Dropping it deletes it.
-struct Draft {
-    path: PathBuf,
+/// Splits a command line by the rules of `sh`, with which other programs run the editor.
+#[cfg(unix)]
+fn editor_words(line: &str) -> Result<Vec<OsString>, Failure> {
+    let words = shlex::split(line).ok_or_else(|| Failure::usage("a quote is not closed"))?;
+    Ok(words.into_iter().map(OsString::from).collect())
 }
 
-impl Draft {
-    fn new(node: &str, data: &[u8]) -> Result<Self, Failure> {
-        const MAX_NAME_CHARS: usize = 100;
-        // The file has the node's name, from which the editor infers the type of the text.
-        let is_plain = |character: &char| character.is_ascii_alphanumeric() || ".-_".contains(*character);
-        let name: String = path::name(node).chars().filter(is_plain).take(MAX_NAME_CHARS).collect();
-        let (path, mut created) = file::temporary(&name).about(env::temp_dir().display())?;
-        let draft = Self { path };
-        created.write_all(data).about(draft.path.display())?;
-        Ok(draft)
-    }
-
-    /// Keeps the file and returns its path. `Drop` then sees an empty path and deletes nothing.
-    fn keep(mut self) -> PathBuf {
-        std::mem::take(&mut self.path)
-    }
+/// Splits a command line, and keeps the backslashes of its paths.
+#[cfg(not(unix))]
+fn editor_words(line: &str) -> Result<Vec<OsString>, Failure> {
+    crate::input::words::words(line).map_err(Failure::usage)
 }
 
-impl Drop for Draft {
-    fn drop(&mut self) {
-        _ = fs::remove_file(&self.path);
-    }
+/// Creates a file for the editor, which only this user can open.
+fn create_draft(node: &str, data: &[u8]) -> Result<TempPath, Failure> {
+    const MAX_NAME_CHARS: usize = 100;
+    // The file ends with the node's name, from which the editor infers the type of the text.
+    let is_plain = |character: &char| character.is_ascii_alphanumeric() || ".-_".contains(*character);
+    let name: String = path::name(node).chars().filter(is_plain).take(MAX_NAME_CHARS).collect();
+    let created = tempfile::Builder::new().prefix("zk-").suffix(&format!("-{name}")).tempfile();
+    let mut draft = created.about(env::temp_dir().display())?;
+    draft.write_all(data).about(draft.path().display())?;
+    Ok(draft.into_temp_path())
+}
+
+/// Keeps the file, and returns its path.
+fn keep(mut draft: TempPath) -> PathBuf {
+    draft.disable_cleanup(true);
+    draft.to_path_buf()
 }

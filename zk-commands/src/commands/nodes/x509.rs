@@ -48,7 +48,7 @@ pub(crate) struct X509 {
 impl X509 {
     pub(crate) fn run(self, options: &Options) -> Result<(), Failure> {
         let source = Source::new(Some(self.file));
-        let contents = FILE_LIMIT.read(source.open()?).about(&source)?;
+        let contents = FILE_LIMIT.read(source.open_binary()?).about(&source)?;
         let id = subject_id(&contents).map_err(|why| Failure::new(Exit::Other, why).about(&source))?;
         let mut output = Output::new(options);
         output.print_json_or_text(|| json!({ "id": id }), || id.clone())?;

@@ -245,17 +245,17 @@ fn create_file(file: &Path, contents: FileContents<'_>) -> io::Result<()> {
 
 /// Writes a temporary file with the old file's metadata, and renames it over the old file.
 fn replace_file(file: &Path, existing: &fs::Metadata, contents: FileContents<'_>) -> io::Result<()> {
-    let temporary = file.with_file_name(format!(".zk-download-{}", process::id()));
-    let mut new = platform::private_file(&temporary)?;
-    let written = platform::copy_owner(existing, &new);
+    let directory = file.parent().unwrap_or(Path::new("."));
+    let (mut new, temporary) = tempfile::Builder::new().prefix(".zk-download-").tempfile_in(directory)?.into_parts();
+    platform::copy_owner(existing, &new)?;
     #[cfg(target_os = "linux")]
-    let written = written.and_then(|()| platform::copy_acl(file, &new));
+    platform::copy_acl(file, &new)?;
     let permissions = existing.permissions();
-    let permissions = if contents.is_private { platform::without_others(permissions) } else { permissions };
+    new.set_permissions(if contents.is_private { platform::without_others(permissions) } else { permissions })?;
     // The data comes last, because the old file's POSIX ACL may let other users read.
-    let written = written.and_then(|()| new.set_permissions(permissions)).and_then(|()| new.write_all(contents.data));
+    new.write_all(contents.data)?;
     drop(new);
-    written.and_then(|()| fs::rename(&temporary, file)).inspect_err(|_| _ = fs::remove_file(&temporary))
+    Ok(temporary.persist(file)?)
 }
 
 fn create_directory(directory: &Path, contents: FileContents<'_>) -> io::Result<()> {

@@ -127,14 +127,8 @@ fn pattern(text: &str) -> Result<Pattern, String> {
 
 fn hexadecimal(text: &str) -> Result<SearchedBytes, &'static str> {
     const EXPECTED: &str = "expected pairs of hexadecimal digits, such as cafe00";
-    let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let pair = |pair: &[u8]| match *pair {
-        [high, low] => Some(digit(high)? << 4 | digit(low)?),
-        _ => None,
-    };
-    let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(pair).collect();
-    match bytes {
-        Some(bytes) if !bytes.is_empty() => Ok(SearchedBytes(bytes)),
+    match hex::decode(text) {
+        Ok(bytes) if !bytes.is_empty() => Ok(SearchedBytes(bytes)),
         _ => Err(EXPECTED),
     }
 }

@@ -51,11 +51,7 @@ impl Spool {
     fn append_to_file(&mut self, data: &[u8]) -> io::Result<u64> {
         let file = match &mut self.file {
             Some(file) => file,
-            None => {
-                let (path, file) = file::temporary("plan")?;
-                fs::remove_file(path)?;
-                self.file.insert(file)
-            }
+            None => self.file.insert(tempfile::tempfile()?),
         };
         let start = file.seek(SeekFrom::End(0))?;
         file.write_all(data)?;

@@ -56,7 +56,7 @@ fn a_long_walk_shows_its_progress_only_on_a_terminal() {
 
     // The total is `/t` and its 300 children.
     assert!(shown.contains("deleting [") && shown.contains(" of 301"), "{shown:?}");
-    assert!(shown.ends_with("\r\u{1b}[K"), "the line is erased: {shown:?}");
+    assert!(shown.ends_with("\r\u{1b}[2K"), "the line is erased: {shown:?}");
     assert_eq!(piped.code, Some(0));
     assert_eq!(piped.stderr, "");
     assert!(server.get("/t").is_none() && server.get("/u").is_none());

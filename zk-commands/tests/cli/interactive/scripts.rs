@@ -67,10 +67,10 @@ fn piped_lines_run_as_they_arrive_and_child_programs_cannot_consume_them() {
     let mut shell = zk.start("shell");
     let mut input = shell.stdin.take().unwrap();
 
-    // The first line's `\r\n` arrives in two writes, and counts as one line end. `cat` must not
+    // The second line's `\r\n` arrives in two writes, and counts as one line end. `cat` must not
     // consume the rest of the script.
     for (line, printed) in
-        [("ls\r", "zookeeper"), ("\nlock /a -- sh -c 'cat; echo ended'\n", "ended"), ("create /b\n", "/b")]
+        [("ls\nlock /a -- sh -c 'cat; echo ended'\r", "zookeeper"), ("\n", "ended"), ("create /b\n", "/b")]
     {
         input.write_all(line.as_bytes()).unwrap();
         assert_eq!(shell.stdout_line(), printed);
@@ -93,8 +93,8 @@ fn data_may_begin_with_a_hash() {
 }
 
 #[test]
-fn lines_may_end_in_lf_crlf_or_cr() {
-    for end in ["\n", "\r\n", "\r"] {
+fn lines_may_end_in_lf_or_crlf() {
+    for end in ["\n", "\r\n"] {
         let (_server, zk) = in_memory();
         let script = ["# nodes", "create /a 1", "", "create /b 2", "get /none", ""].join(end);
 

@@ -5,7 +5,7 @@ use crate::{
     Zxid,
     client::{Error, OneShotWatcher},
     recipes::support::{
-        futures::{join, now_or_never},
+        futures::{FutureExt, join},
         own_node::OwnNode,
         recheck::CheckedWatcher,
         session::retry_in_session,
@@ -72,7 +72,7 @@ impl Snapshot {
     /// Returns whether an event has reported that `ready` was created after this snapshot. Consumes
     /// an event that has arrived, but does not wait for one.
     pub(super) fn has_opened_since(&mut self) -> bool {
-        now_or_never(self.ready_changed());
+        self.ready_changed().now_or_never();
         self.has_opened
     }
 }

@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use crate::{
     Zxid,
     client::{Background, ResponseFuture},
-    recipes::support::futures::now_or_never,
+    recipes::support::futures::FutureExt,
     record::Stat,
 };
 
@@ -41,7 +41,7 @@ impl NodeAtDrop {
     pub(super) fn has_changed_since(&self, client: &Background, current: Option<Stat>, was_seen: bool) -> bool {
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         if let Read::Pending(reply) = &mut *read {
-            if let Some(result) = now_or_never(reply) {
+            if let Some(result) = reply.now_or_never() {
                 *read = result.map_or(Read::Failed, Read::Answered);
             }
         }

@@ -21,7 +21,7 @@ use crate::{
     client::{Error, ErrorKind, Watcher},
     code::AddWatchMode,
     recipes::support::{
-        futures::{first, now_or_never},
+        futures::{FutureExt, first},
         recheck::next_answered_check,
         session::retry_in_session,
     },
@@ -98,7 +98,7 @@ impl Store {
                         return Ok(false);
                     }
                     // Skip the other events that have arrived: one read covers all of them.
-                    while let Some(Ok(_)) = now_or_never(watcher.changed()) {}
+                    while let Some(Ok(_)) = watcher.changed().now_or_never() {}
                     self.stat().await?
                 },
                 // A server drops the event if an ACL denies reading the node at that moment. So

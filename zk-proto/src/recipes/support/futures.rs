@@ -1,9 +1,17 @@
 //! Runs several futures at the same time, and boxes the large ones.
+//!
+//! [`join`] and [`join_all`] poll their futures in order the first time. So if each begins by
+//! queuing a request, the requests are sent in that order, in one write. Recipes rely on that.
 
 use std::{
-    future::{Future, poll_fn},
-    pin::{Pin, pin},
-    task::{Context, Poll, Waker},
+    future::{Future, pending},
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+pub(crate) use futures_util::{
+    FutureExt,
+    future::{join, join_all},
 };
 
 /// A boxed future, returned by large async functions that several public calls share.
@@ -17,59 +25,6 @@ pub(crate) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + Sync 
 
 /// The future of awaiting a handle, such as a membership. It returns that handle.
 pub(crate) type HandleFuture<T> = Pin<Box<dyn Future<Output = Result<T, crate::client::Error>> + Send + Sync>>;
-
-/// Runs two futures to their end. `first` is polled first. So if each begins by queuing a request,
-/// the two requests are sent in that order, in one write.
-pub(crate) async fn join<A: Future, B: Future>(first: A, second: B) -> (A::Output, B::Output) {
-    let mut first = pin!(first);
-    let mut second = pin!(second);
-    let mut a = None;
-    let mut b = None;
-    poll_fn(|cx| {
-        if a.is_none() {
-            if let Poll::Ready(output) = first.as_mut().poll(cx) {
-                a = Some(output);
-            }
-        }
-        if b.is_none() {
-            if let Poll::Ready(output) = second.as_mut().poll(cx) {
-                b = Some(output);
-            }
-        }
-        match (a.take(), b.take()) {
-            (Some(a), Some(b)) => Poll::Ready((a, b)),
-            (done_a, done_b) => {
-                a = done_a;
-                b = done_b;
-                Poll::Pending
-            }
-        }
-    })
-    .await
-}
-
-/// Runs all futures to their end. The first poll is in order, as with [`join`].
-pub(crate) async fn join_all<F: Future>(futures: impl IntoIterator<Item = F>) -> Vec<F::Output> {
-    let mut running: Vec<_> = futures.into_iter().map(|future| (Box::pin(future), None)).collect();
-    poll_fn(|cx| {
-        for (future, output) in running.iter_mut().filter(|(_, output)| output.is_none()) {
-            if let Poll::Ready(ready) = future.as_mut().poll(cx) {
-                *output = Some(ready);
-            }
-        }
-        if running.iter().all(|(_, output)| output.is_some()) { Poll::Ready(()) } else { Poll::Pending }
-    })
-    .await;
-    running.into_iter().filter_map(|(_, output)| output).collect()
-}
-
-/// Returns the output of a future if it is ready at once.
-pub(crate) fn now_or_never<F: Future>(future: F) -> Option<F::Output> {
-    match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => Some(output),
-        Poll::Pending => None,
-    }
-}
 
 /// Waits for the first of two or more futures, and evaluates its arm: `pattern = future => value,`.
 ///
@@ -127,16 +82,8 @@ impl<A: Future + Unpin, B: Future + Unpin> Future for Race<A, B> {
 
 /// Waits for the first future that finishes. If there are none, waits for ever.
 pub(crate) async fn select_all<F: Future>(futures: impl IntoIterator<Item = F>) -> F::Output {
-    let mut futures: Vec<_> = futures.into_iter().map(Box::pin).collect();
-    poll_fn(|cx| {
-        for future in &mut futures {
-            if let Poll::Ready(output) = future.as_mut().poll(cx) {
-                return Poll::Ready(output);
-            }
-        }
-        Poll::Pending
-    })
-    .await
+    let futures = Vec::from_iter(futures.into_iter().map(Box::pin));
+    if futures.is_empty() { pending().await } else { futures_util::future::select_all(futures).await.0 }
 }
 
 #[cfg(test)]
@@ -146,19 +93,35 @@ mod tests {
         sync::Arc,
     };
 
-    use super::now_or_never;
+    use super::{FutureExt, join_all};
+
+    #[test]
+    fn join_all_starts_few_and_many_futures_in_order() {
+        // Above 30 futures, the library polls them through a queue.
+        for count in [3, 1000] {
+            let started = std::sync::Mutex::new(Vec::new());
+            let start = async |index| {
+                started.lock().unwrap().push(index);
+                pending::<()>().await;
+            };
+
+            assert_eq!(join_all((0..count).map(start)).now_or_never(), None);
+            assert_eq!(*started.lock().unwrap(), Vec::from_iter(0..count));
+        }
+    }
 
     #[test]
     fn the_first_ready_arm_wins_and_later_ones_are_not_polled() {
         let mut is_polled = false;
-        let winner = now_or_never(async {
+        let winner = async {
             first! {
                 () = pending() => 1,
                 number = ready(2) => number,
                 () = async { is_polled = true } => 3,
                 () = ready(()) => 4,
             }
-        });
+        }
+        .now_or_never();
         assert_eq!(winner, Some(2));
         assert!(!is_polled);
     }
@@ -166,12 +129,13 @@ mod tests {
     #[test]
     fn an_arm_runs_after_the_futures_were_dropped() {
         let shared = Arc::new(());
-        let owners = now_or_never(async {
+        let owners = async {
             first! {
                 () = ready(()) => ready(Arc::strong_count(&shared)).await,
                 _ = ready(shared.clone()) => 0,
             }
-        });
+        }
+        .now_or_never();
         // The clone in the second future was gone when the first arm counted.
         assert_eq!(owners, Some(1));
     }

@@ -30,7 +30,6 @@ use super::{
     input::{Input, LoadedFiles, MAX_FILE_BYTES},
     pem::{self, Kind},
 };
-use crate::Utf16;
 
 /// A key store or trust store, as `keytool` and `openssl pkcs12` write them.
 ///
@@ -97,8 +96,8 @@ impl KeyStore {
     }
 
     /// Reads the [`password`](Self::password) from a file, and again when the file has changed. The
-    /// file is UTF-8 or UTF-16 of at most 4 KiB. A byte-order mark and final line breaks are
-    /// ignored.
+    /// file has at most 4 KiB of UTF-8, or of UTF-16 with a byte-order mark. A mark and final line
+    /// breaks are not part of the password.
     pub fn password_file(mut self, path: impl Into<PathBuf>) -> Self {
         self.password = Some(Password::File(Input::File(path.into())));
         self
@@ -261,7 +260,7 @@ impl Password {
             return Err(format!("cannot read its password file: {error}"));
         }
         if self.text(files).is_none() {
-            return Err("its password file is neither UTF-8 nor UTF-16".into());
+            return Err("its password file is neither UTF-8 nor UTF-16 with a byte-order mark".into());
         }
         Ok(())
     }
@@ -272,13 +271,10 @@ impl Password {
             Self::Given(password) => return Some(password.clone()),
             Self::File(file) => file.contents(files),
         };
-        let text = match Utf16::detect(bytes) {
-            Some(encoding) => encoding.decode(bytes),
-            None => String::from_utf8(bytes.into()).ok(),
-        };
-        // A NUL indicates a binary file or another encoding.
-        let text = text.filter(|text| !text.contains('\0'))?;
-        Some(text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']).into())
+        let (text, _, had_errors) = encoding_rs::UTF_8.decode(bytes);
+        // Binary files and other encodings have NULs, which decode without an error.
+        let is_text = !had_errors && !text.contains('\0');
+        is_text.then(|| text.trim_end_matches(['\r', '\n']).into())
     }
 }
 

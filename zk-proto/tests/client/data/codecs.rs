@@ -18,14 +18,22 @@ fn assert_refused<T>(result: Result<T, CodecError>, expected: &str) {
 #[test]
 fn json_is_read_with_a_byte_order_mark_and_in_utf_16() {
     let expected = Sizes::from([("Größe".into(), 7)]);
-    for text in ["{\"Größe\": 7}\r\n", "\u{feff}{\"Größe\": 7}"] {
-        let utf_16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect::<Bytes>();
-        for data in [Bytes::from(text), utf_16(u16::to_le_bytes), utf_16(u16::to_be_bytes)] {
-            assert_eq!(Json::<Sizes>::new().read(&data).as_ref(), Ok(&expected), "{data:?}");
-        }
+    let utf_16 = |text: &str, order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect::<Bytes>();
+    let (text, marked) = ("{\"Größe\": 7}\r\n", "\u{feff}{\"Größe\": 7}");
+    for data in [text.into(), marked.into(), utf_16(marked, u16::to_le_bytes), utf_16(marked, u16::to_be_bytes)] {
+        assert_eq!(Json::<Sizes>::new().read(&data).as_ref(), Ok(&expected), "{data:?}");
     }
-    // The zero byte suggests UTF-16, but three bytes cannot be UTF-16.
-    assert_refused(Json::<u32>::new().read(&Bytes::from_static(b"7\x008")), "neither UTF-8 nor UTF-16");
+}
+
+#[test]
+fn json_in_another_encoding_is_refused() {
+    for (data, message) in [
+        (&b"\"\0a\0\"\0"[..], "UTF-16 without a byte-order mark"),
+        (b"\"gr\xf6\xdfe\"", "neither UTF-8 nor UTF-16"),
+        (b"\xff\xfe\"\0\x00\xd8\"\0", "neither UTF-8 nor UTF-16"),
+    ] {
+        assert_refused(Json::<String>::new().read(&Bytes::from_static(data)), message);
+    }
 }
 
 #[test]

@@ -2,13 +2,14 @@
 
 use std::{fs, net::SocketAddr};
 
+use tempfile::TempDir;
 use zk_proto::tls::{Tls, TlsBuilder};
 
 use crate::{
     Authority, Identity, TestServer,
     conformance::{TestContext, setting::ServerKind},
     ensemble,
-    temp_dir::TempDir,
+    temp_dir::private_temp_dir,
 };
 
 /// Whether clients must show a certificate.
@@ -43,7 +44,7 @@ impl SecureServer {
     /// Starts an in-memory or a real server, as `context` requires. `certify` gets a new
     /// certificate authority, and returns the server's certificate and key.
     pub(crate) fn start(context: &TestContext, clients: Clients, certify: impl FnOnce(&Authority) -> Identity) -> Self {
-        let directory = TempDir::new().unwrap();
+        let directory = private_temp_dir().unwrap();
         let authority = Authority::new("the test's authority");
         let identity = certify(&authority);
         let kind = match context.kind() {

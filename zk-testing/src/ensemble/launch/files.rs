@@ -4,8 +4,10 @@ use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use tempfile::TempDir;
+
 use super::config::ServerConfig;
-use crate::temp_dir::TempDir;
+use crate::temp_dir::private_temp_dir;
 
 const TAIL_LINES: usize = 40;
 
@@ -16,7 +18,7 @@ pub(crate) struct Files {
 
 impl Files {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self { directory: TempDir::new()? })
+        Ok(Self { directory: private_temp_dir()? })
     }
 
     pub(crate) fn directory(&self) -> &Path {

@@ -127,13 +127,15 @@ fn a_password_file_may_be_utf_16_and_have_a_byte_order_mark_or_final_newline() {
     };
     let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
 
-    for text in [format!("{PASSWORD}\n"), format!("\u{feff}{PASSWORD}\r\n")] {
-        for contents in [utf_16(&text, u16::to_le_bytes), utf_16(&text, u16::to_be_bytes), text.into()] {
-            assert_eq!(connect_with_password_file(&contents), [Ok(()), Ok(())], "{contents:?}");
-        }
+    let (text, marked) = (format!("{PASSWORD}\n"), format!("\u{feff}{PASSWORD}\r\n"));
+
+    for contents in [text.into(), utf_16(&marked, u16::to_le_bytes), utf_16(&marked, u16::to_be_bytes), marked.into()] {
+        assert_eq!(connect_with_password_file(&contents), [Ok(()), Ok(())], "{contents:?}");
     }
-    // "größe" in Latin-1.
-    for outcome in connect_with_password_file(b"gr\xf6\xdfe") {
-        assert_fails(outcome, "its password file is neither UTF-8 nor UTF-16");
+    // "größe" in Latin-1, and UTF-16 without a mark.
+    for contents in [&b"gr\xf6\xdfe"[..], &utf_16(PASSWORD, u16::to_le_bytes)] {
+        for outcome in connect_with_password_file(contents) {
+            assert_fails(outcome, "its password file is neither UTF-8 nor UTF-16 with a byte-order mark");
+        }
     }
 }

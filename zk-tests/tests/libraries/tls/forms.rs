@@ -31,8 +31,6 @@ pub(crate) fn pem_variants(pem: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("a byte-order mark", marked.clone().into()),
         ("UTF-16LE", utf_16(u16::to_le_bytes, &marked)),
         ("UTF-16BE", utf_16(u16::to_be_bytes, &marked)),
-        ("UTF-16LE without a mark", utf_16(u16::to_le_bytes, pem)),
-        ("UTF-16BE without a mark", utf_16(u16::to_be_bytes, pem)),
         ("escaped line breaks", pem.replace('\n', "\\n").into()),
         ("doubly escaped line breaks", pem.replace('\n', "\\\\r\\\\n").into()),
         ("line breaks lost", pem.replace('\n', "").into()),
@@ -57,6 +55,17 @@ fn certificates_and_keys_are_read_in_every_common_form() {
         let ((_, certificates), (_, key)) = identity;
         let options = Tls::builder().roots(roots).identity(certificates, key);
         assert_eq!(connect("zk1", options, tls_server(&server, Some(&authority))), Ok(()), "{form}");
+    }
+}
+
+#[test]
+fn utf_16_without_a_byte_order_mark_is_refused() {
+    for order in [u16::to_le_bytes, u16::to_be_bytes] {
+        let roots = Vec::from_iter(Authority::new("an authority").pem().encode_utf16().flat_map(order));
+
+        let error = Tls::builder().roots(roots).build().map(|_| ()).unwrap_err().to_string();
+
+        assert!(error.contains("UTF-16 with a byte-order mark"), "{error}");
     }
 }
 
