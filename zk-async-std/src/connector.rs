@@ -9,7 +9,10 @@ use std::{
 
 use async_std::io::{Read, Write};
 use bytes::BytesMut;
-use zk_proto::client::{ConnectorIo, Driver, OffersThread, OwnThread, Runtime, StreamIo, drive, first_chunk};
+use zk_proto::{
+    client::{Driver, OffersThread, OwnThread, Runtime, drive},
+    internal::{ConnectorIo, StreamIo, first_chunk},
+};
 
 use crate::{AsyncStd, AsyncStdIo, io::read_into, standby};
 

@@ -182,7 +182,7 @@ fn poll_write(stream: &mut TcpStream, cx: &mut Context<'_>, chunks: &[IoSlice<'_
             sent => return Poll::Ready(Ok(sent?)),
         }
     }
-    Pin::new(stream).poll_write(cx, zk_proto::client::first_chunk(chunks))
+    Pin::new(stream).poll_write(cx, zk_proto::internal::first_chunk(chunks))
 }
 
 /// Writes. Windows has no signals, and on Apple's systems, sockets have `SO_NOSIGPIPE`.
@@ -371,7 +371,7 @@ mod tests {
     #[cfg(unix)]
     #[test]
     fn a_write_to_a_closed_connection_raises_no_signal() {
-        use zk_proto::client::StreamIo;
+        use zk_proto::internal::StreamIo;
         let mut signals = signal_hook::iterator::Signals::new([signal_hook::consts::SIGPIPE]).unwrap();
         task::block_on(async {
             let io = AsyncStdIo::new();

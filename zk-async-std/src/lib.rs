@@ -303,7 +303,7 @@ impl Runtime for AsyncStd {
 
     fn start(&self, driver: Driver) {
         let (driver, io) = AsyncStdIo::for_driver(driver);
-        standby::start(driver, move |driver| zk_proto::client::drive_with_read_pause(driver, io, io::next_tick));
+        standby::start(driver, move |driver| zk_proto::internal::drive_with_read_pause(driver, io, io::next_tick));
     }
 
     fn start_in_own_thread(&self, driver: Driver) {
@@ -318,7 +318,7 @@ impl DedicatedThread for AsyncStd {
         let (driver, io) = AsyncStdIo::for_driver(driver);
         // Wrapping the IO in `OwnThread` tells the driver that no caller shares its thread, so it
         // need not yield.
-        async_std::task::block_on(zk_proto::client::drive_with_read_pause(driver, OwnThread(io), io::next_tick));
+        async_std::task::block_on(zk_proto::internal::drive_with_read_pause(driver, OwnThread(io), io::next_tick));
     }
 }
 

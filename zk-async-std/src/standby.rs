@@ -11,9 +11,9 @@ use std::{
 
 use async_executor::Executor;
 use async_std::{channel, task};
-use zk_proto::client::{
-    ClockedDriver,
-    standby::{self, PerProcess, Place, Warnings},
+use zk_proto::{
+    client::ClockedDriver,
+    internal::standby::{self, PerProcess, Place, Warnings},
 };
 
 use crate::End;

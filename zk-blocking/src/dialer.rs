@@ -9,7 +9,7 @@ use std::{
 
 use zk_proto::{
     Instant, LinkId, Machine, Next, Pump, Server,
-    client::{Network, PumpDialer},
+    internal::{Network, PumpDialer},
 };
 
 use crate::threads::{in_thread, resolve};

@@ -286,7 +286,7 @@ impl Runtime for Blocking {
 
     fn start(&self, driver: Driver) {
         client_thread::ClientThread::start(driver, |driver, io| {
-            Box::pin(zk_proto::client::drive_with_read_pause(driver, io, io::next_tick))
+            Box::pin(zk_proto::internal::drive_with_read_pause(driver, io, io::next_tick))
         });
     }
 

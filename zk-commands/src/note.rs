@@ -16,10 +16,7 @@ use std::{
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use serde_json::Value;
-use zk_proto::{
-    Chroot,
-    path::{self, hide_options},
-};
+use zk_proto::{Chroot, internal::hide_options, path};
 
 use crate::text::{escape, shorten_message, shorten_word};
 

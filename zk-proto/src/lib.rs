@@ -146,6 +146,8 @@ pub mod fuzzing;
 mod hash;
 mod hosts;
 mod ids;
+#[doc(hidden)]
+pub mod internal;
 mod machine;
 pub mod metrics;
 pub mod path;
@@ -162,8 +164,7 @@ pub mod session;
 #[cfg(feature = "storage")]
 pub mod storage;
 #[cfg(feature = "std")]
-#[doc(hidden)]
-pub mod system;
+mod system;
 mod time;
 #[cfg(feature = "tls")]
 pub mod tls;
@@ -189,8 +190,6 @@ pub use machine::{Next, Pump};
 pub use path::Chroot;
 #[doc(no_inline)]
 pub use record::{Acl, Stat};
-#[doc(hidden)]
-pub use rng::split_mix;
 pub use session::Session;
 #[doc(no_inline)]
 pub use session::{End, Sent, State, WatchedEvent, WatchedEventKind};

@@ -3,7 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use encoding_rs::{Encoding, UTF_8, mem::decode_latin1};
-use zk_proto::system;
+use zk_proto::internal;
 
 use crate::error::{SettingsError, display_name};
 
@@ -38,7 +38,7 @@ pub(crate) fn name_of(path: &Path) -> String {
 /// one byte past the limit, so that [`decode`] refuses it.
 pub(crate) fn read(path: &Path, timeout: Option<Duration>) -> Result<(String, Vec<u8>), SettingsError> {
     let name = name_of(path);
-    match system::read_file(path, MAX_FILE_BYTES, timeout.unwrap_or(PIPE_TIMEOUT)) {
+    match internal::read_file(path, MAX_FILE_BYTES, timeout.unwrap_or(PIPE_TIMEOUT)) {
         Ok(bytes) => Ok((name, bytes)),
         Err(error) => Err(SettingsError::new(name, format_args!("cannot read it: {error}"))),
     }

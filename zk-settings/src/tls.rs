@@ -6,9 +6,12 @@ use std::{fmt::Display, sync::Arc, time::Duration};
 
 use serde::Deserialize;
 #[cfg(feature = "tls")]
-use zk_proto::tls::{
-    Tls, TlsBuilder, TlsError, default_provider,
-    rustls::{SupportedCipherSuite, crypto::CryptoProvider},
+use zk_proto::{
+    internal::default_provider,
+    tls::{
+        Tls, TlsBuilder, TlsError,
+        rustls::{SupportedCipherSuite, crypto::CryptoProvider},
+    },
 };
 
 #[cfg(feature = "tls")]

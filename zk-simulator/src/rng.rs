@@ -14,7 +14,7 @@ impl Rng {
 
     /// Returns any 64-bit number.
     pub fn number(&mut self) -> u64 {
-        zk_proto::split_mix(&mut self.0)
+        zk_proto::internal::split_mix(&mut self.0)
     }
 
     /// Returns a number below `n`, or 0 if `n` is 0.

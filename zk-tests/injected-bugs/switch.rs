@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 
 /// Pairs of a workload and the names of the bugs that it must detect. `.ci/with-injected-bugs` fills
 /// in the list in its copy of this file.
-pub const MISTAKES: &[(&str, &[&str])] = &[];
+pub const BUGS: &[(&str, &[&str])] = &[];
 
 std::thread_local! {
     static SELECTED: Cell<Option<&'static str>> = const { Cell::new(None) };
@@ -20,7 +20,7 @@ std::thread_local! {
 static SELECTED_EVERYWHERE: OnceLock<&'static str> = OnceLock::new();
 
 fn static_name(name: &str) -> &'static str {
-    let found = MISTAKES.iter().flat_map(|(_, names)| *names).find(|listed| **listed == name);
+    let found = BUGS.iter().flat_map(|(_, names)| *names).find(|listed| **listed == name);
     found.unwrap_or_else(|| panic!("no injected bug is called {name:?}"))
 }
 

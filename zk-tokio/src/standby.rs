@@ -10,9 +10,9 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep, sleep_until},
 };
-use zk_proto::client::{
-    ClockedDriver,
-    standby::{self, PerProcess, Place, Side, Warnings},
+use zk_proto::{
+    client::ClockedDriver,
+    internal::standby::{self, PerProcess, Place, Side, Warnings},
 };
 
 use crate::{

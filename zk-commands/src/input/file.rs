@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use zk_proto::system;
+use zk_proto::internal;
 
 /// How long to wait for a named pipe to open. Opening blocks until the pipe has a writer.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,13 +18,13 @@ pub(crate) fn open(path: &Path) -> io::Result<File> {
 }
 
 fn open_within(path: &Path, timeout: Duration) -> io::Result<File> {
-    if system::is_regular(path)? {
+    if internal::is_regular(path)? {
         return File::open(path);
     }
     let path = path.to_owned();
     // `wait_for_pipe` calls `File::open` in another thread. The final `?` returns a failure of the
     // wait, and leaves the result of `File::open`.
-    system::wait_for_pipe(timeout, || File::open(path)).map_err(|error| match error.kind() {
+    internal::wait_for_pipe(timeout, || File::open(path)).map_err(|error| match error.kind() {
         ErrorKind::TimedOut => {
             io::Error::other(format!("no program has opened this pipe for writing within {timeout:?}"))
         }
@@ -34,7 +34,7 @@ fn open_within(path: &Path, timeout: Duration) -> io::Result<File> {
 
 /// Opens a file that must be a regular one.
 pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
-    if !system::is_regular(path)? {
+    if !internal::is_regular(path)? {
         return Err(io::Error::other("this is not a regular file"));
     }
     File::open(path)

@@ -2,7 +2,7 @@
 
 use std::{ffi::OsStr, io::Read, path::Path, time::Duration};
 
-use zk_proto::{AuthInfo, system};
+use zk_proto::{AuthInfo, internal};
 use zk_settings::{MAX_FILE_BYTES, Sasl, SettingsError, parse_auth};
 
 use crate::{
@@ -88,5 +88,5 @@ fn read(file: &Source, timeout: Option<Duration>) -> Result<Vec<u8>, Failure> {
         Ok(text)
     };
     let Some(timeout) = timeout else { return read() };
-    system::wait_for_pipe(timeout, read).map_err(|error| Failure::usage(error).about(file))?
+    internal::wait_for_pipe(timeout, read).map_err(|error| Failure::usage(error).about(file))?
 }

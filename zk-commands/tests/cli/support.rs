@@ -392,7 +392,7 @@ fn succeeds(command: &mut Command) -> bool {
 pub(crate) fn terminal_command(line: &str) -> Command {
     let mut command = isolated_command("timeout");
     command.args(["--foreground", "60", "script", "-qec", &format!("exec {line}"), "/dev/null"]);
-    command.env("SHELL", "/bin/sh");
+    command.env("SHELL", "/bin/sh").env("TERM", "xterm");
     command
 }
 

@@ -12,7 +12,7 @@ pub struct Inspection {
     pub state: State,
     pub valid_until: Option<Instant>,
     pub last_zxid: Zxid,
-    /// The connection's state transitions so far: one bit for each entry of `session::TRANSITIONS`.
+    /// The connection's state transitions so far: one bit for each entry of `internal::TRANSITIONS`.
     pub steps: u32,
     /// Requests that were not sent yet.
     pub backlog: usize,

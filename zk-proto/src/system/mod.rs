@@ -1,5 +1,4 @@
-//! The only module of this sans-IO crate that reads files or starts threads. It is public for the
-//! workspace's other crates, and not part of the API.
+//! The only module of this sans-IO crate that reads files or starts threads.
 
 #[cfg(feature = "recipes")]
 pub(crate) mod parking;

@@ -15,6 +15,9 @@ const TEXT_TAGS: [u8; 5] = [0x0C, 0x13, 0x14, 0x16, 0x1E];
 
 /// Returns the id of the scheme `x509` for the first certificate of a file, in PEM or DER.
 ///
+/// A server knows the certificate's holder by this id, so use it in ACLs. OpenSSL prints subjects
+/// differently.
+///
 /// # Errors
 ///
 /// What is wrong with the file, without its contents.

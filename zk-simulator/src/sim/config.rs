@@ -16,7 +16,7 @@ pub struct Config {
     pub servers: RangeInclusive<usize>,
     /// How long faults are injected, in simulated time. Then all faults end, and the clients must
     /// finish their work. Default 40 s.
-    pub trouble: Duration,
+    pub fault_phase: Duration,
     /// The kinds of faults that happen. Default all.
     pub faults: Faults,
     /// The number of faults after which no more happen. Default no limit.
@@ -36,7 +36,7 @@ impl Default for Config {
         Self {
             clients: 1..=4,
             servers: 1..=5,
-            trouble: Duration::from_secs(40),
+            fault_phase: Duration::from_secs(40),
             faults: Faults::ALL,
             fault_limit: None,
             budget: Peaks::BUDGET,

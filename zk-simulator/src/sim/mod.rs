@@ -54,7 +54,7 @@
 //! # Writing a workload
 //!
 //! This workload stores a count as the length of a node's data. Each write adds one byte and
-//! increments the node's version, so the two must stay equal. `Phase::Trouble` is the period in
+//! increments the node's version, so the two must stay equal. `Phase::Faults` is the period in
 //! which faults happen. Programs import this module through `zk_testing`.
 //!
 //! ```
@@ -85,7 +85,7 @@
 //! impl Application for Counts {
 //!     fn start(&mut self, process: Process, client: Client) {
 //!         process.clone().spawn(async move {
-//!             while process.phase() == Phase::Trouble {
+//!             while process.phase() == Phase::Faults {
 //!                 match client.get_data("/count").await {
 //!                     Ok((count, stat)) => {
 //!                         let next = count.len() + 1;

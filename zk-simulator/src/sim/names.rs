@@ -238,7 +238,7 @@ fn expect_watch_events(expect: &mut impl FnMut(&'static str, &[&'static str])) {
 
 #[cfg(test)]
 mod tests {
-    use zk_proto::session::TRANSITIONS;
+    use zk_proto::internal::TRANSITIONS;
 
     use super::*;
 

@@ -73,11 +73,11 @@ impl SmallestFailure<'_> {
         }
     }
 
-    /// Shortens the period of injected faults (`Config::trouble`) to end just after the failure.
+    /// Shortens the period of injected faults (`Config::fault_phase`) to end just after the failure.
     fn end_faults_after_failure(&mut self) {
         let fault_phase = self.failure.at + Duration::from_millis(1);
-        if fault_phase < self.config.trouble {
-            self.try_change(|config| config.trouble = fault_phase);
+        if fault_phase < self.config.fault_phase {
+            self.try_change(|config| config.fault_phase = fault_phase);
         }
     }
 

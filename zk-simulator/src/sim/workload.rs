@@ -98,7 +98,7 @@ pub trait Application {
 pub enum Phase {
     /// Faults happen.
     #[default]
-    Trouble,
+    Faults,
     /// No more faults happen. Applications finish what they have begun, and begin nothing new.
     Settling,
     /// All processes must end.

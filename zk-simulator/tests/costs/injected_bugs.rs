@@ -1,7 +1,7 @@
 //! Checks that the cost tables catch each injected bug of `zk-tests/injected-bugs/costs.diff`: with
 //! the bug enabled, some row must exceed its stored costs.
 
-use zk_proto::mistakes::{self, MISTAKES};
+use zk_proto::injected_bugs::{self, BUGS};
 
 use crate::{
     conditions::Condition,
@@ -13,7 +13,7 @@ use crate::{
 /// Returns a message for each injected bug that causes no regression against the stored table. The
 /// fleet table must catch those whose name begins with `fleet`.
 pub(crate) fn missed() -> Fallible<Vec<String>> {
-    let (_, bugs) = MISTAKES.iter().find(|(file, _)| *file == "costs").expect("costs.diff has bugs");
+    let (_, bugs) = BUGS.iter().find(|(file, _)| *file == "costs").expect("costs.diff has bugs");
     let mut missed = Vec::new();
     for bug in *bugs {
         let layout = if bug.starts_with("fleet") { &FLEET } else { &FAULTS };
@@ -28,10 +28,10 @@ pub(crate) fn missed() -> Fallible<Vec<String>> {
 fn regression_caused_by(bug: &'static str, layout: &'static Layout, stored: &Table) -> Option<String> {
     for &program in layout.programs {
         for &condition in layout.conditions {
-            mistakes::set(Some(bug));
+            injected_bugs::set(Some(bug));
             let Some(regression) = first_regression(layout, program, condition, stored) else { continue };
             // A row that also fails without the bug proves nothing.
-            mistakes::set(None);
+            injected_bugs::set(None);
             if first_regression(layout, program, condition, stored).is_none() {
                 return Some(regression);
             }

@@ -1,7 +1,4 @@
 //! The command-line flags of the `simulate` example.
-//!
-//! The help text calls the simulated run of one seed a "world". "Trouble" is the part of a run in
-//! which faults are injected.
 
 use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
@@ -14,15 +11,16 @@ pub(crate) const HELP: &str = "\
 Usage: simulate [--seeds FIRST..END | --seed N] [flags]
        simulate --list, which prints the names of the workloads
 
-  --seeds FIRST..END  the worlds to run (default 0..10000)
-  --seed N            one world
+  --seeds FIRST..END  the seeds to run (default 0..10000)
+  --seed N            one run
   --workload NAME     what the clients do (default mixed)
   --keep-going        continue after a failure, and list all failing seeds
   --trace             tell everything that happens
-  --digests           print the digest of each world instead of the coverage
+  --digests           print the digest of each run instead of the coverage
   --clients N[..=M]   how many clients there are at a time
   --servers N[..=M]   how many servers there are
-  --trouble SECONDS   how long things go wrong
+  --fault-phase SECONDS
+                      how long faults are injected
   --faults N          how many faults there are at most
   --without A,B,…     kinds of faults to leave out
   --help              this text";
@@ -86,7 +84,7 @@ impl Args {
         match flag {
             "--clients" => config.clients = parse_value(flag, value, parse_count_range)?,
             "--servers" => config.servers = parse_value(flag, value, parse_count_range)?,
-            "--trouble" => config.trouble = parse_value(flag, value, parse_seconds)?,
+            "--fault-phase" => config.fault_phase = parse_value(flag, value, parse_seconds)?,
             "--faults" => config.fault_limit = Some(parse_value(flag, value, parse_number)?),
             "--without" => config.faults = parse_value(flag, value, |names| disable_faults(config.faults, names))?,
             _ => return Err(format!("there is no flag {flag}")),
@@ -105,8 +103,8 @@ pub(crate) fn flags_for(config: &Config) -> String {
     if config.servers != default.servers {
         flags += &format!(" --servers {}..={}", config.servers.start(), config.servers.end());
     }
-    if config.trouble != default.trouble {
-        flags += &format!(" --trouble {}", config.trouble.as_secs_f64());
+    if config.fault_phase != default.fault_phase {
+        flags += &format!(" --fault-phase {}", config.fault_phase.as_secs_f64());
     }
     if let Some(limit) = config.fault_limit {
         flags += &format!(" --faults {limit}");

@@ -106,7 +106,7 @@ fn check_coverage(coverage: &Coverage, workload: &'static dyn Workload, needs_fu
 
 fn shrink_and_print(failure: &Failure, config: &Config, workload: &'static dyn Workload) {
     println!("{failure}");
-    eprintln!("looking for a smaller world with the same fault …");
+    eprintln!("looking for a smaller run with the same fault …");
     let (smaller, failure) = sim::shrink(failure, config, workload);
     failure.trace.iter().for_each(|line| println!("{line}"));
     println!("\n{failure}\n\nTo repeat it:\n");

@@ -23,7 +23,7 @@ fn the_default_is_ten_thousand_seeds() {
 
 #[test]
 fn each_flag_sets_its_option() {
-    let line = "--seed 7 --trace --digests --clients 2 --servers 1..=3 --trouble 2.5 --faults 4 --without cut,lag";
+    let line = "--seed 7 --trace --digests --clients 2 --servers 1..=3 --fault-phase 2.5 --faults 4 --without cut,lag";
     let args = parse(line).unwrap().unwrap();
 
     assert_eq!(args.seeds, 7..8);
@@ -32,14 +32,14 @@ fn each_flag_sets_its_option() {
     assert!(args.prints_digests);
     assert_eq!(args.config.clients, 2..=2);
     assert_eq!(args.config.servers, 1..=3);
-    assert_eq!(args.config.trouble, Duration::from_millis(2_500));
+    assert_eq!(args.config.fault_phase, Duration::from_millis(2_500));
     assert_eq!(args.config.fault_limit, Some(4));
     assert!(!args.config.faults.contains(Fault::Cut) && args.config.faults.contains(Fault::Reset));
 }
 
 #[test]
 fn the_flags_printed_for_a_configuration_parse_to_it() {
-    let line = "--clients 2..=2 --servers 1..=3 --trouble 2.5 --faults 4 --without cut,lag,quota";
+    let line = "--clients 2..=2 --servers 1..=3 --fault-phase 2.5 --faults 4 --without cut,lag,quota";
     let args = parse(line).unwrap().unwrap();
 
     assert_eq!(flags_for(&args.config).trim(), line);
@@ -71,7 +71,7 @@ fn wrong_flags_are_reported() {
         ("--clients 0", "one at least"),
         ("--workload juggling", "no such workload"),
         ("--without gravity", "no fault gravity"),
-        ("--trouble -1", "negative"),
+        ("--fault-phase -1", "negative"),
     ] {
         let error = parse(line).unwrap_err();
         assert!(error.contains(expected), "{line}: {error}");
@@ -90,7 +90,7 @@ fn help_names_every_flag() {
         "--digests",
         "--clients",
         "--servers",
-        "--trouble",
+        "--fault-phase",
         "--faults",
         "--without",
     ] {

@@ -292,9 +292,9 @@ fn the_advised_window_saves_a_lock_that_overlapping_writers_lose_with_the_defaul
 #[test]
 fn most_runs_of_load_use_only_the_default_limits() {
     let mut config = Config::default();
-    // The limits are chosen when a client starts, so a short run suffices. `trouble` is the
+    // The limits are chosen when a client starts, so a short run suffices. `fault_phase` is the
     // duration of the main phase: in 3 s, all clients start, but send no burst of requests yet.
-    config.trouble = Duration::from_secs(3);
+    config.fault_phase = Duration::from_secs(3);
     let seeds = sized(6, 20);
 
     let uses_defaults = |seed: &u64| run_all(*seed..seed + 1, &config, &sim::Load).get("workload", "lower limits") == 0;

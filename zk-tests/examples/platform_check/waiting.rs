@@ -94,7 +94,7 @@ pub(crate) fn blocked_tls_server() -> Outcome {
 
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
-    let provider = zk_proto::tls::default_provider()?;
+    let provider = zk_proto::internal::default_provider()?;
     let config = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let tls = rustls::ClientConnection::new(Arc::new(config), server.address().ip().into())?;

@@ -16,7 +16,7 @@ Usage: chaos [flags]
   --adapter NAMES     all, or some of tokio, async-std, blocking, with commas between (default all)
   --clients N         how many clients each adapter has, 1 to 90 (default 3)
   --rate N            reads and writes of registers a second, all together (default 600)
-  --trouble WHERE     where faults happen: servers, clients, or all (default all)
+  --faults-in WHERE   where faults happen: servers, clients, or all (default all)
   --timeout SECONDS   the timeout of sessions, 2 to 60 (default 6)
   --out DIR           where the history and the servers' logs go after a violation (default target/chaos)
   --injected-bug NAME a bug to enable in the client, if .ci/with-injected-bugs has built it
@@ -39,7 +39,7 @@ pub(crate) struct Plan {
     /// this, because some calls of a round trust `sync`, which a deposed leader breaks.
     pub(crate) has_rounds: bool,
     pub(crate) out: PathBuf,
-    pub(crate) mistake: Option<String>,
+    pub(crate) injected_bug: Option<String>,
 }
 
 impl Default for Plan {
@@ -57,7 +57,7 @@ impl Default for Plan {
             session_timeout: Duration::from_secs(6),
             has_rounds: false,
             out: PathBuf::from("target/chaos"),
-            mistake: None,
+            injected_bug: None,
         }
     }
 }
@@ -84,14 +84,14 @@ impl Plan {
             // A client id has two decimal digits for the client's number.
             "--clients" => self.clients = parse_in_range(value, 1, 90)?,
             "--rate" => self.rate = parse_in_range(value, 3, 100_000)?,
-            "--trouble" if matches!(value, "servers" | "clients" | "all") => {
+            "--faults-in" if matches!(value, "servers" | "clients" | "all") => {
                 self.has_server_faults = value != "clients";
                 self.has_client_faults = value != "servers";
             }
-            "--trouble" => return Err("expected servers, clients, or all".to_owned()),
+            "--faults-in" => return Err("expected servers, clients, or all".to_owned()),
             "--timeout" => self.session_timeout = Duration::from_secs_f64(parse_in_range(value, 2.0, 60.0)?),
             "--out" => self.out = PathBuf::from(value),
-            "--injected-bug" if cfg!(zk_broken) => self.mistake = Some(value.to_owned()),
+            "--injected-bug" if cfg!(zk_broken) => self.injected_bug = Some(value.to_owned()),
             "--injected-bug" => {
                 return Err("the client has no injected bugs: build it by .ci/with-injected-bugs".to_owned());
             }

@@ -171,7 +171,7 @@ impl ClientProcess {
             pause_factor: plan.pause_factor,
             writes: Writes::Default,
             has_rounds: plan.has_rounds,
-            mistake: plan.mistake.clone(),
+            injected_bug: plan.injected_bug.clone(),
         };
         let child = Mutex::new(None);
         let incarnation = AtomicU32::new(0);

@@ -17,7 +17,8 @@ use std::{
 use zk_blocking::Dialer;
 use zk_proto::{
     Instant, Machine, Next, Pump, Server, Session, Stage,
-    client::{Builder, Network, PumpDialer},
+    client::Builder,
+    internal::{Network, PumpDialer},
     session::{Event, State},
 };
 

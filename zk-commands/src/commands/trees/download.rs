@@ -5,7 +5,6 @@ use std::{
     fs::{self, File},
     io::{self, ErrorKind, Write},
     path::{Component, Path, PathBuf},
-    process,
 };
 
 use clap::Args;
@@ -310,7 +309,7 @@ mod tests {
 
     #[test]
     fn a_second_directory_entry_with_the_same_id_is_no_collision() {
-        let directory = std::env::temp_dir().join(format!("zk-same-id-{}", process::id()));
+        let directory = std::env::temp_dir().join(format!("zk-same-id-{}", std::process::id()));
         let [first, second] = ["first", "second"].map(|name| directory.join(name));
         fs::create_dir(&directory).unwrap();
         fs::write(&first, "").unwrap();

@@ -5,13 +5,13 @@
 
 use std::{
     env,
-    fs::{self, File},
+    fs::File,
     io::{self, Read, Seek, SeekFrom, Write},
 };
 
 use bytes::Bytes;
 
-use crate::{failure::Failure, input::file};
+use crate::failure::Failure;
 
 const MEMORY_BYTES: usize = 64 << 20;
 

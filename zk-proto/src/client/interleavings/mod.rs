@@ -74,15 +74,15 @@ fn run(builder: Builder, options: ServerOptions, callers: impl FnOnce(Client)) -
     serving.join().unwrap()
 }
 
-/// Enables an injected bug, and asserts that one of the schedules finds it. `mistake` is the name
+/// Enables an injected bug, and asserts that one of the schedules finds it. `bug` is the name
 /// of a deliberate bug that `--cfg zk_broken` compiles into the client.
 #[cfg(zk_broken)]
-fn assert_bug_is_found(mistake: &'static str, scenario: fn()) {
-    crate::mistakes::set(Some(mistake));
+fn assert_bug_is_found(bug: &'static str, scenario: fn()) {
+    crate::injected_bugs::set(Some(bug));
     let found = std::panic::catch_unwind(scenario);
-    let was_reached = crate::mistakes::was_reached();
-    crate::mistakes::set(None);
-    assert!(was_reached && found.is_err(), "{mistake}: not found, reached: {was_reached}");
+    let was_reached = crate::injected_bugs::was_reached();
+    crate::injected_bugs::set(None);
+    assert!(was_reached && found.is_err(), "{bug}: not found, reached: {was_reached}");
 }
 
 fn builder() -> Builder {

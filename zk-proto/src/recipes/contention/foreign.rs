@@ -9,7 +9,8 @@
 
 use core::cell::Cell;
 
-use super::{Contender, ContenderQueue, Number};
+use super::{Contender, ContenderQueue};
+use crate::recipes::support::sequence_number::Number;
 use crate::{
     SessionId,
     client::{Error, ErrorKind, for_recipes::Skip},

@@ -1,83 +1,6 @@
-//! Orders sequential nodes by their sequence numbers.
-//!
-//! The server numbers the children of a node with a signed 32-bit counter. A plain comparison of
-//! these numbers is wrong in three cases:
-//!
-//! * Before 3.6, the counter wraps around, so later nodes have negative numbers. Numbers are
-//!   therefore compared by their wrapping difference, as in serial number arithmetic. That order is
-//!   correct as long as the existing nodes span fewer than 2³¹ numbers.
-//! * Since 3.6, the counter stays at `i32::MAX` (ZOOKEEPER-3249), so several nodes can have that
-//!   number. Concurrent creates still overflow it briefly, so nodes may be numbered `MAX`, `MIN`,
-//!   `MIN + 1`, and then `MAX` again. The last one would seem to precede the two before it. So
-//!   `i32::MAX` and the numbers just past the wrap all count as equal.
-//! * If the program has chosen the name prefix, a hyphen before ten digits may be a minus sign or
-//!   the end of the prefix, as in `job-1000000000`. Such a number counts as equal to all others.
-//!
-//! Nodes with equal numbers are *tied*, and are ordered by creation. The names do not show that
-//! order, so the caller has to read each node's [`Stat`](crate::record::Stat).
+//! Orders the contenders of a queue by their sequence [`Number`]s, and tied ones by creation.
 
-use core::fmt;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Number {
-    value: i32,
-    /// Whether the minus sign may instead be a hyphen at the end of the prefix.
-    has_ambiguous_sign: bool,
-}
-
-/// An upper bound on how far past the wrap concurrent creates can push an exhausted counter.
-const MAX_OVERSHOOT: i32 = 1 << 20;
-
-impl Number {
-    fn new(value: i32) -> Self {
-        Self { value, has_ambiguous_sign: false }
-    }
-
-    /// Parses a sequence number in the server's format, `%010d`: ten characters, padded with zeros
-    /// after any minus sign. A negative number with ten digits has eleven characters.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
-        let digits = text.strip_prefix('-').unwrap_or(text);
-        let is_long_negative = text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
-        let has_valid_width = text.len() == 10 || is_long_negative;
-        let is_number = has_valid_width && digits.bytes().all(|byte| byte.is_ascii_digit());
-        if is_number { text.parse().ok().map(Self::new) } else { None }
-    }
-
-    /// Returns how many nodes can follow this one before the counter is exhausted.
-    pub(crate) fn remaining(self) -> u32 {
-        i32::MAX.abs_diff(self.comparison_value())
-    }
-
-    /// Returns the number for the node that replaces this one when a write lock is downgraded.
-    ///
-    /// The replacement must stay ahead of the waiters, so it normally keeps the number. At
-    /// `i32::MAX` it would tie with them and come last as the newest, so it gets `i32::MAX - 1`.
-    pub(crate) fn after_downgrade(self) -> Self {
-        if self.comparison_value() == i32::MAX { Self::new(i32::MAX - 1) } else { self }
-    }
-
-    /// Returns `self - other`, wrapping: negative if `self` comes first, and zero if the two count
-    /// as equal.
-    pub(crate) fn offset_from(self, other: Self) -> i32 {
-        if self.has_ambiguous_sign || other.has_ambiguous_sign {
-            0
-        } else {
-            self.comparison_value().wrapping_sub(other.comparison_value())
-        }
-    }
-
-    /// Numbers just past the wrap count as `i32::MAX`.
-    fn comparison_value(self) -> i32 {
-        if self.value < i32::MIN + MAX_OVERSHOOT { i32::MAX } else { self.value }
-    }
-}
-
-impl fmt::Display for Number {
-    /// Formats the number as the server does.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:010}", self.value)
-    }
-}
+use crate::recipes::support::sequence_number::Number;
 
 /// A contender's node in a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,18 +11,9 @@ pub(crate) struct Contender<'a> {
 
 /// Parses any name that ends with a sequence number.
 pub(crate) fn parse_sequential(name: &str) -> Option<Contender<'_>> {
-    let suffix_number = |length: usize| name.get(name.len().checked_sub(length)?..).and_then(Number::parse);
     // In Curator's names, the prefix ends with a known marker, whose hyphen is not a sign.
     let after_marker = ["lock-", "latch-"].into_iter().find_map(|marker| Number::parse(name.rsplit_once(marker)?.1));
-    if let Some(number) = after_marker {
-        return Some(Contender { name, number });
-    }
-    // Eleven characters parse only as a hyphen and ten digits. That hyphen may end the prefix.
-    let number = match suffix_number(11) {
-        Some(negative) => Number { has_ambiguous_sign: true, ..negative },
-        None => suffix_number(10)?,
-    };
-    Some(Contender { name, number })
+    Some(Contender { name, number: after_marker.or_else(|| Number::parse_suffix(name))? })
 }
 
 /// The place of a node in its queue.
@@ -171,7 +85,7 @@ pub(crate) fn lowest_numbered<'a>(contenders: impl Iterator<Item = Contender<'a>
     let numbers = contenders.clone().map(|contender| contender.number);
     // Wrapping numbers can only be compared by their distance from a reference. Choose an ambiguous
     // number if there is one: it equals all others, so all contenders are then tied.
-    let Some(reference) = numbers.max_by_key(|number| number.has_ambiguous_sign) else { return Vec::new() };
+    let Some(reference) = numbers.max_by_key(|number| number.has_ambiguous_sign()) else { return Vec::new() };
     let lowest = contenders.clone().map(|other| other.number.offset_from(reference)).min();
     contenders.filter(|other| Some(other.number.offset_from(reference)) == lowest).map(name).collect()
 }
@@ -198,38 +112,6 @@ mod tests {
             let number = Number::parse(name.rsplit_once('#')?.1)?;
             Some(Contender { name, number })
         })
-    }
-
-    /// The server's format is `%010d`: zeros pad a number to ten characters, including any minus
-    /// sign.
-    #[test]
-    fn numbers_are_read_as_the_server_writes_them() {
-        for (text, expected) in [
-            ("0000000000", Some(0)),
-            ("2147483647", Some(i32::MAX)),
-            ("-2147483648", Some(i32::MIN)),
-            // Above `i32::MAX`.
-            ("2147483648", None),
-            // Nine and eleven digits.
-            ("000000001", None),
-            ("00000000001", None),
-            // The minus sign takes the place of a padding zero, if there is one.
-            ("-1000000000", Some(-1_000_000_000)),
-            ("-999999999", Some(-999_999_999)),
-            ("-000000007", Some(-7)),
-            // One zero too many.
-            ("-0000000007", None),
-            // Malformed.
-            ("+000000001", None),
-            ("", None),
-            ("-", None),
-            ("--00000000", None),
-        ] {
-            assert_eq!(Number::parse(text), expected.map(Number::new), "{text}");
-            if let Some(number) = expected {
-                assert_eq!(Number::new(number).to_string(), text);
-            }
-        }
     }
 
     #[test]
@@ -275,7 +157,11 @@ mod tests {
             ("V_", None),
             ("", None),
         ] {
-            assert_eq!(parse_sequential(name).map(|contender| contender.number.value), expected, "{name}");
+            assert_eq!(
+                parse_sequential(name).map(|contender| contender.number.to_string()),
+                expected.map(|value| format!("{value:010}")),
+                "{name}"
+            );
         }
     }
 
@@ -333,14 +219,6 @@ mod tests {
             let waiter_name = format!("behind#{}", Number::new(i32::MAX));
             let names = [successor_name.as_str(), waiter_name.as_str()];
             assert_eq!(place(&waiter_name, contenders(&names)), Place::After(successor_name.as_str()), "{number}");
-        }
-    }
-
-    #[test]
-    fn remaining_counts_up_to_the_maximum() {
-        // `i32::MIN` is just past the wrap, so the counter is exhausted there too.
-        for (number, left) in [(0, 2_147_483_647), (i32::MAX - 3, 3), (i32::MAX, 0), (i32::MIN, 0)] {
-            assert_eq!(Number::new(number).remaining(), left, "{number}");
         }
     }
 

@@ -17,7 +17,10 @@ use super::{
 };
 use crate::{
     Config, Servers,
-    session::{Fraction, Lapse, MAX_SILENCE, Session},
+    session::{
+        Lapse, Session,
+        liveness::{Fraction, MAX_SILENCE},
+    },
 };
 
 /// A closing client still dials, to send `closeSession`. Its back-offs leave time for about this

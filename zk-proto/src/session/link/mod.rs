@@ -14,7 +14,7 @@ mod dial;
 mod disconnect;
 mod end;
 pub(super) mod handshake;
-pub(super) mod phase;
+pub(crate) mod phase;
 pub(super) mod probe;
 pub(super) mod time_left;
 mod timeout_fractions;

@@ -1,7 +1,8 @@
 //! When the driver stops reading for a tick, and what goes on meanwhile.
 
 use zk_proto::{
-    client::{Io, ResponseFuture, drive_with_read_pause},
+    client::{Io, ResponseFuture},
+    internal::drive_with_read_pause,
     record::Stat,
 };
 

@@ -6,7 +6,7 @@
 
 use std::panic::catch_unwind;
 
-use zk_proto::mistakes::{set, was_reached};
+use zk_proto::injected_bugs::{set, was_reached};
 
 #[test]
 fn the_tests_notice_a_reply_that_overtakes_its_event() {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use zk_proto::{Instant, SessionId, client::Inspection};
+use zk_proto::{Instant, SessionId, internal::Inspection};
 
 use crate::sim::{
     ensemble::Ensemble,

@@ -106,7 +106,7 @@ impl Simulation {
         net.checker.oracle = initial_oracle(&ensemble, events_have_zxid);
 
         let clients = rng.between(*config.clients.start(), *config.clients.end());
-        let faults_end_at = Instant::ORIGIN + config.trouble;
+        let faults_end_at = Instant::ORIGIN + config.fault_phase;
         schedule_first_events(&mut net, clients, faults_end_at, &mut rng);
         let mut refusals = RefusalInjector::new(seed);
         if let Some(delay) = refusals.draw_delay() {
@@ -163,7 +163,7 @@ impl Simulation {
     /// Goes through each [`Phase`]: injects faults, lets the clients settle, and ends all
     /// processes.
     fn run_phases(&mut self) -> Result<(), Violation> {
-        let faults_end_at = Instant::ORIGIN + self.config.trouble;
+        let faults_end_at = Instant::ORIGIN + self.config.fault_phase;
         // At `faults_end_at`, the scheduled event `EndAllFaults` moves the run to `Settling`.
         self.run_until(faults_end_at + RECOVERY_LIMIT)?;
         self.run_until_idle()?;

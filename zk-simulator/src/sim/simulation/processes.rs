@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use zk_proto::{
     Instant,
-    client::{Builder, Inspection, States, drive},
-    session::TRANSITIONS,
+    client::{Builder, States, drive},
+    internal::{Inspection, TRANSITIONS},
 };
 
 use super::Simulation;

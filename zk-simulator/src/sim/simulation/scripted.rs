@@ -40,10 +40,10 @@ const SERVERS: &str = "zk1,zk01,zk001";
 ///
 /// When the script hangs, or a check fails that applies to every run.
 pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> T + 'static) -> Result<T, Violation> {
-    // `trouble` is the length of a run's first phase, after which the simulator ends all faults.
+    // `fault_phase` is the length of a run's first phase, after which the simulator ends all faults.
     // That phase must cover the whole script, so that the script's own faults stay in force.
     let config =
-        Config { clients: 0..=0, servers: 1..=1, trouble: TIME_LIMIT, faults: Faults::NONE, ..Config::default() };
+        Config { clients: 0..=0, servers: 1..=1, fault_phase: TIME_LIMIT, faults: Faults::NONE, ..Config::default() };
     let mut simulation = Simulation::new(seed, &config, &NoWorkload);
     // A real server reads requests as fast as they come.
     simulation.net.borrow_mut().send_buffer = usize::MAX;

@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use zk_proto::{Instant, SessionId, Zxid, client::Idling};
+use zk_proto::{Instant, SessionId, Zxid, internal::Idling};
 
 use super::process::Lifecycle;
 

@@ -28,7 +28,7 @@ use std::{
 
 use bytes::BytesMut;
 use tokio::time::{Sleep, sleep};
-use zk_proto::{Instant, client::Idling};
+use zk_proto::{Instant, internal::Idling};
 
 use super::{
     link::{Link, Peer},

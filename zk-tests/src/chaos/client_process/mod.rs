@@ -57,7 +57,7 @@ pub(crate) struct ProcessConfig {
     /// Whether the first two clients also run rounds of every recipe.
     pub(crate) has_rounds: bool,
     /// The injected bug to enable, if the client was built with `--cfg zk_broken`.
-    pub(crate) mistake: Option<String>,
+    pub(crate) injected_bug: Option<String>,
 }
 
 /// The writes that clients may send.
@@ -87,8 +87,8 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
     #[cfg(zk_broken)]
-    if let Some(mistake) = &config.mistake {
-        zk_proto::mistakes::set_everywhere(mistake);
+    if let Some(injected_bug) = &config.injected_bug {
+        zk_proto::injected_bugs::set_everywhere(injected_bug);
     }
     let stream = TcpStream::connect(config.address)?;
     let recorder = Arc::new(Recorder::new(stream.try_clone()?, config)?);

@@ -1,6 +1,6 @@
 //! Reproducible randomness.
 
-use zk_proto::split_mix;
+use zk_proto::internal::split_mix;
 
 /// A source of random numbers: first the bytes of a fuzzer's input, if any, and then SplitMix64.
 #[derive(Clone, Debug)]
