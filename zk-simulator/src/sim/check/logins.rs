@@ -1,7 +1,8 @@
 //! Tracks failed SASL logins, which renew a session although its client stays disconnected.
 //!
 //! On the wire, a login has *failed* if a server has accepted the session, and the client closes
-//! the connection at once, without a request.
+//! the connection at once, without a request. A connection that ends before the server has answered
+//! its credentials renews the session in the same way, but never makes the client stay away.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,6 +16,8 @@ struct Record {
     disconnected_at: Instant,
     /// The times of the first and the last failure of the current series.
     series: Option<(Instant, Instant)>,
+    /// Whether a connection has ended since then with unanswered credentials.
+    has_unanswered_auth: bool,
 }
 
 #[derive(Debug, Default)]
@@ -38,7 +41,7 @@ impl Logins {
     /// Records the end of a connection on which the client had logged in.
     pub(crate) fn record_disconnect(&mut self, session: SessionId, now: Instant) {
         let record = self.sessions.entry(session).or_default();
-        *record = Record { disconnected_at: now, series: None, ..*record };
+        *record = Record { disconnected_at: now, series: None, has_unanswered_auth: false, ..*record };
     }
 
     /// Records the failure of a login whose connect request was written at `began`. A gap of more
@@ -50,9 +53,15 @@ impl Logins {
         record.series = Some((continued.map_or(now, |(first, _)| first), now));
     }
 
-    /// Returns when the client was disconnected, if a login has failed since then.
+    /// Records the end of a connection whose credentials the server had not answered yet.
+    pub(crate) fn record_unanswered_auth(&mut self, session: SessionId) {
+        self.sessions.entry(session).or_default().has_unanswered_auth = true;
+    }
+
+    /// Returns when the client was disconnected, if a login has failed or was cut short since then.
     pub(crate) fn failing_since(&self, session: SessionId) -> Option<Instant> {
-        self.sessions.get(&session).filter(|record| record.series.is_some()).map(|record| record.disconnected_at)
+        let record = self.sessions.get(&session)?;
+        (record.series.is_some() || record.has_unanswered_auth).then_some(record.disconnected_at)
     }
 
     /// Returns whether the session may own ephemeral nodes, and its client has retried for 2.5
@@ -122,6 +131,20 @@ mod tests {
         logins.record_ephemeral_call(PROCESS);
 
         assert!(logins.allow_expiry(PROCESS, SESSION, TIMEOUT));
+    }
+
+    #[test]
+    fn unanswered_credentials_keep_the_time_of_the_disconnect_but_allow_no_expiry() {
+        let mut logins = failed_at(&[]);
+        logins.record_possible_ephemeral(SESSION);
+        assert_eq!(logins.failing_since(SESSION), None);
+
+        logins.record_unanswered_auth(SESSION);
+
+        assert_eq!(logins.failing_since(SESSION), Some(at(3_000)));
+        assert!(!logins.allow_expiry(PROCESS, SESSION, TIMEOUT));
+        logins.record_disconnect(SESSION, at(21_000));
+        assert_eq!(logins.failing_since(SESSION), None);
     }
 
     #[test]

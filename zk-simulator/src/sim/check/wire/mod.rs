@@ -151,6 +151,8 @@ impl ConnectionChecker {
         let Timing { negotiated_timeout, connect_requested_at, last_read_at, .. } = self.timing;
         if self.has_logged_in {
             logins.record_disconnect(session, now);
+        } else if self.unanswered_auths > 0 {
+            logins.record_unanswered_auth(session);
         } else if !self.has_sent_request && !self.is_read_only && now == last_read_at {
             logins.record_failure(session, negotiated_timeout, connect_requested_at, now);
         }
