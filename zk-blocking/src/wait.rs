@@ -111,12 +111,15 @@ impl Parker {
     }
 
     /// Does the client's IO on this thread, until the thread is woken or `deadline` passes. Returns
-    /// earlier unless exactly one reply is outstanding, and leaves the IO to another thread.
-    fn drive_client(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) {
+    /// earlier if other requests are outstanding too, and leaves the IO to another thread.
+    ///
+    /// Returns the client if this thread still expects replies from it.
+    fn drive_client(&self, client_thread: Arc<ClientThread>, deadline: Option<Instant>) -> Option<Arc<ClientThread>> {
         *self.driven_client() = Some(client_thread.clone());
         let has_timed_out = || deadline.is_some_and(|deadline| deadline <= Instant::now());
-        client_thread.drive_until(|| self.is_woken.load(SeqCst) || has_timed_out(), deadline);
+        let expects_more = client_thread.drive_until(|| self.is_woken.load(SeqCst) || has_timed_out(), deadline);
         *self.driven_client() = None;
+        expects_more.then_some(client_thread)
     }
 
     /// Sleeps until this thread is woken.
@@ -160,6 +163,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
     });
     let waker = Waker::from(parker.clone());
     let mut future = pin!(future);
+    let mut unfinished_client: Option<Arc<ClientThread>> = None;
     loop {
         // Read the clock before polling, so that the future gets one last poll after the deadline.
         let has_timed_out = deadline.is_some_and(|deadline| deadline <= Instant::now());
@@ -167,7 +171,10 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
         let polled = {
             let _role = ThreadRole::InWait.enter();
             // In this role, a client that the future wakes records itself in a thread-local, which
-            // `take_client_to_drive` reads.
+            // `take_client_to_drive` reads. So does one that still owes this thread replies.
+            if let Some(client_thread) = unfinished_client.take() {
+                client_thread.wake();
+            }
             future.as_mut().poll(&mut Context::from_waker(&waker))
         };
         let client_to_drive = take_client_to_drive();
@@ -182,7 +189,7 @@ fn block_on<F: Future>(future: F, deadline: Option<Instant>) -> Result<F::Output
         // Queued work needs a thread even if the deadline has passed. `drive_client` then returns
         // promptly, and hands any remaining work to another thread.
         if let Some(client_thread) = client_to_drive {
-            parker.drive_client(client_thread, deadline);
+            unfinished_client = parker.drive_client(client_thread, deadline);
         }
         // `park` does not check the deadline if the thread is already woken. Without this check,
         // a future that keeps waking itself would never time out.

@@ -216,17 +216,59 @@ mod executor {
     }
 }
 
-#[test]
-fn a_thread_whose_request_is_queued_behind_another_leaves_the_loop_to_its_owner() {
-    /// Reports the name of the thread that drives the client.
-    struct ThreadReporter(mpsc::Sender<Option<String>>);
+/// Reports the name of the thread that drives the client.
+struct ThreadReporter(mpsc::Sender<Option<String>>);
 
-    impl std::task::Wake for ThreadReporter {
-        fn wake(self: Arc<Self>) {
-            _ = self.0.send(thread::current().name().map(String::from));
-        }
+impl std::task::Wake for ThreadReporter {
+    fn wake(self: Arc<Self>) {
+        _ = self.0.send(thread::current().name().map(String::from));
+    }
+}
+
+#[test]
+fn a_lone_thread_reads_the_replies_to_a_few_pipelined_requests_itself() {
+    const ROUNDS: usize = 500;
+    let server = TestServer::start().unwrap();
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    let (report, reported) = mpsc::channel();
+    let waker = Waker::from(Arc::new(ThreadReporter(report)));
+
+    for _ in 0..ROUNDS {
+        // As a take from a queue: two reads, and then a single request.
+        let take = async {
+            let mut first = pin!(client.exists("/").send());
+            _ = first.as_mut().poll(&mut Context::from_waker(&waker));
+            client.exists("/").await?;
+            client.exists("/").await
+        };
+        wait_or_panic(take).unwrap();
     }
 
+    // On a busy machine, the background thread takes over now and then.
+    let own_rounds = reported.try_iter().filter(|name| name.as_deref() != Some("zk-client")).count();
+    assert!(own_rounds > ROUNDS / 4, "{own_rounds}");
+}
+
+#[test]
+fn a_future_that_keeps_waking_itself_gets_the_replies_to_its_requests() {
+    let server = TestServer::start().unwrap();
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    for _ in 0..100 {
+        let mut reads = pin!(async {
+            let first = client.exists("/").send();
+            client.exists("/").await.and(first.await)
+        });
+        let spinning = std::future::poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            reads.as_mut().poll(cx)
+        });
+
+        assert!(wait_or_panic(spinning).unwrap().is_some());
+    }
+}
+
+#[test]
+fn a_thread_whose_request_is_queued_behind_another_leaves_the_loop_to_its_owner() {
     let server = TestServer::start().unwrap();
     let mut limits = zk_blocking::Limits::default();
     limits.in_flight_requests = 1;
