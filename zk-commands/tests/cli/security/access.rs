@@ -117,3 +117,17 @@ fn a_misplaced_or_incomplete_acl_entry_is_reported() {
     // data, and `zk` warns of that.
     assert!(zk.run("create /a --acl world:anyone:r ip:10.0.0.1:w").stderr.contains("looks like an entry"));
 }
+
+#[test]
+fn a_dry_run_prints_no_password() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /a");
+
+    for format in ["", "--json "] {
+        let line = "--auth digest:bob:hunter2 acl set --dry-run /a auth:bob:hunter2:cdrwa";
+        let outcome = zk.run(&format!("{format}{line}"));
+
+        assert!(outcome.stdout_text().contains("auth:bob:***:cdrwa"), "{outcome}");
+        assert!(!outcome.to_string().contains("hunter2"), "{outcome}");
+    }
+}
