@@ -6,7 +6,10 @@
 
 mod view;
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, Weak},
+};
 
 pub use self::view::{MapEntry, SharedMapView};
 use super::{
@@ -142,8 +145,10 @@ impl<C: ValueCodec> SharedMap<C> {
     pub fn new(client: &Client, root: &str, codec: C) -> Result<Self, Error> {
         let cache = TreeCache::new(client, root)?;
         let codec = Arc::new(codec);
-        let (publisher, handle) =
-            status_channel(client, Published { observed: SharedMapView::not_loaded(root.into()), root_error: None });
+        let (publisher, handle) = status_channel(
+            client,
+            Published { observed: SharedMapView::not_loaded(root.into()), root_error: None, source: Weak::new() },
+        );
         client.spawn(|client| run(client, cache.clone(), codec.clone(), publisher));
         Ok(Self {
             client: client.for_recipe(),
@@ -213,7 +218,7 @@ impl<C: ValueCodec> SharedMap<C> {
         loaded.await.map_err(self.at("SharedMap::ready"))?;
         let catch_up = async {
             self.cache.catch_up().await?;
-            self.handle.catch_up(&self.client).await
+            self.catch_up_with_cache().await
         };
         catch_up_unless_cut_off(&self.client, catch_up).await.map_err(self.at("SharedMap::ready"))?;
         Ok(self.latest())
@@ -231,8 +236,15 @@ impl<C: ValueCodec> SharedMap<C> {
     pub async fn caught_up(&self) -> Result<SharedMapView<C::Value>, Error> {
         let at = || self.at("SharedMap::caught_up");
         self.cache.caught_up().await.map_err(at())?;
-        self.handle.catch_up(&self.client).await.map_err(at())?;
+        self.catch_up_with_cache().await.map_err(at())?;
         Ok(self.latest().into_exact())
+    }
+
+    /// Waits until the task has published what the cache has now.
+    async fn catch_up_with_cache(&self) -> Result<(), Error> {
+        let latest = Arc::downgrade(&self.cache.latest());
+        let is_shown = self.handle.with(|published| published.source.ptr_eq(&latest));
+        if is_shown { Ok(()) } else { self.handle.catch_up(&self.client).await }
     }
 
     /// Waits until the view differs from `known`, and returns it. Rewriting the same value counts
@@ -416,6 +428,7 @@ async fn run<C: ValueCodec>(
                 published.observed = new_map;
                 published.root_error = view.root_error().cloned();
             }
+            published.source = Arc::downgrade(&view);
             is_new
         });
         if let Some(id) = catch_up.take() {
@@ -444,6 +457,8 @@ async fn run<C: ValueCodec>(
 struct Published<T> {
     observed: SharedMapView<T>,
     root_error: Option<Error>,
+    /// The cache's view that the task has processed last.
+    source: Weak<CacheView>,
 }
 
 impl<T> Published<T> {

@@ -116,6 +116,9 @@ struct Slot<T> {
     subscribers: u32,
     last_requested: CatchUpId,
     last_confirmed: CatchUpId,
+    /// The session's `input_count` at the start of the last completed
+    /// [`catch_up_with_replies`](Subscription::catch_up_with_replies).
+    caught_up_input: Option<u64>,
     /// Wakes the task at the next [`Signal`].
     task_waker: Option<Waker>,
 }
@@ -146,6 +149,7 @@ impl<T> Observable<T> {
             subscribers: 1,
             last_requested: CatchUpId::default(),
             last_confirmed: CatchUpId::default(),
+            caught_up_input: None,
             task_waker: None,
         };
         Self(Arc::new(Shared { slot: Mutex::new(slot), readers: Arc::default() }))
@@ -336,6 +340,18 @@ impl<T> Drop for Publisher<T> {
 }
 
 impl<T> Subscription<T> {
+    /// As [`catch_up`](Self::catch_up), for a task that follows only the client's replies and events.
+    /// If none has arrived since the last call began, this saves the trip to the driver's thread.
+    pub(crate) async fn catch_up_with_replies(&self, client: &Client) -> Result<(), Error> {
+        let input = Some(client.input_count());
+        let is_current = |slot: &Slot<T>| slot.caught_up_input == input && !slot.has_ended;
+        if !is_current(&self.slot()) {
+            self.catch_up(client).await?;
+            self.slot().caught_up_input = input;
+        }
+        Ok(())
+    }
+
     /// Asks the task to catch up, and waits until it has.
     pub(crate) async fn catch_up(&self, client: &Client) -> Result<(), Error> {
         let (id, task_waker) = {

@@ -95,6 +95,25 @@ fn a_read_of_an_unchanged_view_costs_no_request_and_no_time() {
 }
 
 #[test]
+fn a_read_needs_the_driver_only_if_the_client_has_received_something() {
+    use futures_util::FutureExt;
+
+    with_each(&all_readers(), async |env, reader, _| {
+        reader.read().await.unwrap();
+        assert_eq!(reader.read().now_or_never(), Some(Ok("0".into())));
+
+        env.limit_replies_per_second(100);
+        env.client.set_data("/t/n", b"1").await.unwrap();
+
+        // A cancelled call does not count as having caught up.
+        for _ in 0..2 {
+            assert_eq!(reader.read().now_or_never(), None);
+        }
+        assert_eq!(reader.read().await.unwrap(), "1");
+    });
+}
+
+#[test]
 fn a_read_after_a_reconnect_waits_for_the_reload() {
     for expires in [false, true] {
         with_each(&all_readers(), async |env, reader, _| {
