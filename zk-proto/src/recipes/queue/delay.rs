@@ -73,6 +73,7 @@ impl DelayQueue {
     /// # Errors
     ///
     /// As [`Queue::put`](super::Queue::put).
+    #[doc(alias = "push")]
     pub async fn put(&self, due: SystemTime, data: &[u8]) -> Result<(), Error> {
         // The due time becomes part of the node's name, by which consumers sort the items.
         self.store

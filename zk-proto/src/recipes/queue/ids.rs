@@ -114,6 +114,7 @@ impl IdQueue {
     /// # Errors
     ///
     /// As [`WorkQueue::put`].
+    #[doc(alias = "push")]
     pub async fn put(&self, id: &str, data: &[u8]) -> Result<(), Error> {
         self.0.put_with_id(id, data).await.map_err(self.0.at("IdQueue::put"))
     }

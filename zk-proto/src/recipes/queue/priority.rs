@@ -90,6 +90,7 @@ impl PriorityQueue {
     /// # Errors
     ///
     /// As [`Queue::put`](super::Queue::put).
+    #[doc(alias = "push")]
     pub async fn put(&self, priority: i32, data: &[u8]) -> Result<(), Error> {
         self.store
             .put(Label::Rank(priority.into()), &[data])
