@@ -64,7 +64,7 @@ impl Client {
         if self.caller == Caller::RecipeTask { Budget::default() } else { self.session_ref.shared.budget() }
     }
 
-    /// Spends one unit of the task's budget. Call it before returning an error that a retry would
+    /// Spends one unit of the task's budget. Call it before returning a result that a retry would
     /// get again without waiting.
     pub(crate) fn spend_budget(&self) -> impl Future<Output = ()> {
         let mut debt = Debt::ONE;

@@ -345,10 +345,13 @@ impl<T> Subscription<T> {
     pub(crate) async fn catch_up_with_replies(&self, client: &Client) -> Result<(), Error> {
         let input = Some(client.input_count());
         let is_current = |slot: &Slot<T>| slot.caught_up_input == input && !slot.has_ended;
-        if !is_current(&self.slot()) {
-            self.catch_up(client).await?;
-            self.slot().caught_up_input = input;
+        if is_current(&self.slot()) {
+            // A loop that polls the view must let the driver run, or the view would never change.
+            client.spend_budget().await;
+            return Ok(());
         }
+        self.catch_up(client).await?;
+        self.slot().caught_up_input = input;
         Ok(())
     }
 

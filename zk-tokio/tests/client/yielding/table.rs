@@ -203,6 +203,31 @@ async fn every_view_of_an_ended_client_yields() {
 }
 
 #[tokio::test]
+async fn every_unchanged_view_yields() -> Result<(), Error> {
+    let (_server, client) = server_and_client().await;
+    let tree = TreeCache::new(&client, "/a")?;
+    let children = ChildrenCache::new(&client, "/a")?;
+    let node = NodeCache::new(&client, "/a")?;
+    let members = Group::new(&client, "/group")?.members()?;
+    let directory = Discovery::new(&client, "/services")?.directory("a")?;
+    let value = SharedValue::new(&client, "/value", Utf8)?;
+    let map = SharedMap::new(&client, "/map", Utf8)?;
+    let followed = ConfigReleases::new(&client, "/releases", RawSettings)?.follow()?;
+
+    assert_each_yields!(
+        tree.synced(),
+        children.synced(),
+        node.synced(),
+        members.synced(),
+        directory.synced(),
+        value.ready(),
+        map.ready(),
+        followed.ready(),
+    );
+    Ok(())
+}
+
+#[tokio::test]
 async fn every_loaded_view_of_an_ended_client_yields() -> Result<(), Error> {
     let (_server, client) = server_and_client().await;
     let tree = TreeCache::new(&client, "/a")?;
