@@ -15,6 +15,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     if text.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
         return Err("the unit M is ambiguous: write m for minutes");
     }
+    refuse_split_number(text)?;
     humantime::parse_duration(text.trim()).map_err(|error| match error {
         humantime::DurationError::NumberOverflow => "the time is too long, or too precise for its unit",
         _ => "expected a time with a unit, such as \"10s\", \"500ms\" or \"2m\"",
@@ -45,6 +46,7 @@ pub(crate) fn checked_duration(duration: Duration) -> Result<Duration, &'static 
 pub fn parse_size(text: &str) -> Result<usize, &'static str> {
     const EXPECTED: &str = "expected a number of bytes, such as 1000, \"10k\" or \"4MiB\"";
     const TOO_LARGE: &str = "the size must be less than 2 GiB";
+    refuse_split_number(text)?;
     let text = text.trim();
     // There are no fractions of a byte, so `1.000` may mean a thousand.
     if text.contains('.') && !text.contains(['k', 'K', 'm', 'M', 'g', 'G']) {
@@ -63,6 +65,16 @@ pub(crate) fn size(text: &str) -> Result<usize, &'static str> {
         0 => Err("expected a number of bytes above zero"),
         bytes => Ok(bytes),
     }
+}
+
+/// The parsers of times and sizes would read `1 30m` as `130m`.
+fn refuse_split_number(text: &str) -> Result<(), &'static str> {
+    let is_digit = |character: char| character.is_ascii_digit();
+    let mut neighbours = text.split_whitespace().zip(text.split_whitespace().skip(1));
+    if neighbours.any(|(left, right)| left.ends_with(is_digit) && right.starts_with(is_digit)) {
+        return Err("there is a blank between two digits");
+    }
+    Ok(())
 }
 
 pub(crate) fn count(text: &str) -> Result<usize, &'static str> {

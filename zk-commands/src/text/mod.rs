@@ -11,9 +11,14 @@ pub(crate) use zk_settings::internal::parse_size as size;
 
 /// Parses a time as settings do, such as `500ms` or `1m 30s`. A number without a unit means seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let time = match bare_number(text) {
-        Some(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| "the time is too long")?,
-        None => parse_duration(text)?,
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let time = match (bare_number(number), &text[number.len()..]) {
+        // Scripts compute numbers such as `.333`, which the parser of settings refuses.
+        (Some(count), unit) => {
+            let unit = if unit.is_empty() { Duration::from_secs(1) } else { parse_duration(&format!("1{unit}"))? };
+            Duration::try_from_secs_f64(count * unit.as_secs_f64()).map_err(|_| "the time is too long")?
+        }
+        (None, _) => parse_duration(text)?,
     };
     if time.is_zero() { Err("the time must be greater than zero".into()) } else { Ok(time) }
 }
@@ -100,15 +105,29 @@ mod tests {
             ("2d", 172_800_000),
             ("7", 7_000),
             (".25", 250),
+            (".5s", 500),
+            ("0.333h", 1_198_800),
             ("1m 30s", 90_000),
             ("1 s", 1_000),
             ("5w", 35 * 86_400_000),
         ] {
             assert_eq!(duration(text), Ok(Duration::from_millis(ms)), "{text}");
         }
-        for text in
-            ["", "s", "1x", "-1s", "1 30", "1m 30", "5M", "1,5s", "0", "0ms", "1.2.3s", "99999999999999999999999h"]
-        {
+        for text in [
+            "",
+            "s",
+            "1x",
+            "-1s",
+            "1 30",
+            "1 30m",
+            "1m 30",
+            "5M",
+            "1,5s",
+            "0",
+            "0ms",
+            "1.2.3s",
+            "99999999999999999999999h",
+        ] {
             assert!(duration(text).is_err(), "{text}");
         }
     }
@@ -132,7 +151,7 @@ mod tests {
         ] {
             assert_eq!(size(text), Ok(bytes), "{text}");
         }
-        for text in ["", "k", "-1", "1.000", "1,000", "4G", "2048M", "99999999999999999999"] {
+        for text in ["", "k", "-1", "1.000", "1 5k", "1,000", "4G", "2048M", "99999999999999999999"] {
             assert!(size(text).is_err(), "{text}");
         }
     }
