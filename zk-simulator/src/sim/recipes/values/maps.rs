@@ -155,7 +155,7 @@ impl Worker<MapScript> {
                     Freshness::Synced => map.ready().await,
                 },
                 |view, promise| {
-                    if view.is_stale() && promise.allows_stale() {
+                    if view.is_stale() && (promise.allows_stale() || promise.allows_stale_after_denial(MAP)) {
                         return;
                     }
                     for key in KEYS {
