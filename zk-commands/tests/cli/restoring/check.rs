@@ -353,8 +353,17 @@ fn backups_taken_under_load_or_after_a_crash_pass_the_check_and_restore() {
         wait_until("the writer has made progress", || version() > round * 1000);
         let backup = format!("{}/backup", empty_folder(&format!("load-{round}")).display());
         copies.push((backup.clone(), version()));
-        let summary = RunbookStep::BackUp.run(&server, &[("BACKUP", &backup), ("LOG_DIR", &data)]);
-        assert!(summary.ends_with("digest matches\n"), "{summary}");
+        let back_up = || RunbookStep::BackUp.try_run(&server, &[("BACKUP", &backup), ("LOG_DIR", &data)]);
+        let mut outcome = back_up();
+        // The page's remedy for a copy with a gap in its last log.
+        for _ in 0..3 {
+            if outcome.to_string().contains("unexpected data after the end") {
+                fs::remove_dir_all(format!("{backup}.partial")).unwrap();
+                outcome = back_up();
+            }
+        }
+        assert_eq!(outcome.code, Some(0), "{outcome}");
+        assert!(outcome.stdout_text().ends_with("digest matches\n"), "{outcome}");
     }
     server.kill().unwrap();
     writer.join().unwrap();

@@ -35,7 +35,7 @@ impl RunbookStep {
         outcome.stdout_text().to_string()
     }
 
-    fn try_run(self, server: &Server, variables: &[(&str, &str)]) -> Outcome {
+    pub(super) fn try_run(self, server: &Server, variables: &[(&str, &str)]) -> Outcome {
         let blocks: Vec<_> = RUNBOOK.split("```").filter_map(|block| block.strip_prefix("sh\n")).collect();
         assert_eq!(blocks.len(), Self::EmptyServer as usize + 1, "each block needs a step");
         let mut shell = Zk::on(server.connect_string()).external_command("sh");
