@@ -23,6 +23,7 @@ use crate::{
         node_to_delete::NodeToDelete,
         orphans::new_node_guid,
         own_node::OwnNode,
+        retry_loop::{RetryLoop, WriteAttempt},
         session::{ErrorClass, is_acl_needed, retry_in_session, wait_for_session, wait_if_retryable_in_session},
     },
     record::{Acl, Stat},
@@ -188,6 +189,22 @@ impl Witness {
             };
             removed.await.unwrap_or_else(|error| error.code() == Some(ErrorCode::NoNode) || error.is_transient())
         })
+    }
+
+    /// Handles the `NotEmpty` of a delete that had no witness. Returns `error` unless only the
+    /// witnesses of other clients were in the way.
+    pub(super) async fn remove_for_retry<T>(
+        client: &Client,
+        path: &str,
+        error: Error,
+        retries: &RetryLoop<'_>,
+    ) -> Result<WriteAttempt<T>, Error> {
+        let removed = async { Ok(Self::remove_all(client, path, &error).await) };
+        match retries.within_deadline(removed).await? {
+            Some(true) => Ok(WriteAttempt::Conflict),
+            Some(false) => Err(error),
+            None => Ok(WriteAttempt::TimedOut),
+        }
     }
 
     /// Returns the operations that must precede the write in its transaction.

@@ -109,3 +109,27 @@ fn the_pin_of_another_client_stops_no_take_ack_or_removal() {
         assert_eq!([env.children("/q"), env.children("/work/entries"), env.children("/map")].concat(), [""; 0]);
     });
 }
+
+#[test]
+fn a_client_that_can_pin_nothing_deletes_nodes_that_another_has_pinned() {
+    run(async |env| {
+        for letter in ["a", "b", "c"] {
+            // With these paths, the session has too many ephemeral nodes for a pin.
+            env.client.create(&format!("/{}", letter.repeat(100_000)), b"").ephemeral().await.unwrap();
+        }
+        for path in ["/jobs", "/jobs/updated", "/jobs/transacted"] {
+            env.client.create(path, b"").await.unwrap();
+        }
+        pin_children(&env, "/jobs").await;
+        let read_and_delete = async |nodes: &mut Transaction| {
+            nodes.read("/jobs/transacted").await?;
+            nodes.delete("/jobs/transacted")
+        };
+
+        let updated = update(&env.client, "/jobs/updated", |_| Change::Delete).await;
+        let transacted = transact(&env.client, RetryPolicy::default(), read_and_delete).await;
+
+        assert_eq!((updated, transacted), (Ok(None), Ok(())));
+        assert_eq!(env.children("/jobs"), [""; 0]);
+    });
+}
