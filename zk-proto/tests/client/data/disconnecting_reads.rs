@@ -57,3 +57,34 @@ fn a_release_subscriber_reports_the_error_from_ready_and_reads_the_next_release_
         assert_eq!(followed.current().unwrap().value(), Some(&release("next")));
     });
 }
+
+#[test]
+fn a_release_is_stale_if_the_connection_ends_right_behind_the_new_pointer() {
+    run(async |env| {
+        let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
+        releases.publish(&release("first")).await.unwrap();
+        let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
+        followed.ready().await.unwrap();
+        let neighbour = NodeCache::new(&env.client, "/neighbour").unwrap();
+        neighbour.synced().await.unwrap();
+        // The client reads the pointer and then the neighbour. Later connections get no reply.
+        let mut reads = 0;
+        env.set_fault_filter(move |_, _| {
+            reads += 1;
+            match reads {
+                1 => None,
+                2 => Some(Fault::Disconnect(Lost::Request)),
+                _ => Some(Fault::StopAnswering),
+            }
+        });
+
+        env.block_driver();
+        releases.publish(&release("second")).await.unwrap();
+        env.other_client.create("/neighbour", b"").await.unwrap();
+        env.unblock_driver();
+        env.sleep_ms(1000).await;
+
+        let view = followed.current().unwrap();
+        assert_eq!((view.value(), view.is_stale()), (Some(&release("first")), true));
+    });
+}
