@@ -59,6 +59,24 @@ fn a_release_subscriber_reports_the_error_from_ready_and_reads_the_next_release_
 }
 
 #[test]
+fn a_refused_release_does_not_look_damaged_during_a_disconnect() {
+    run(async |env| {
+        let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
+        let name = releases.publish(&release("first")).await.unwrap();
+        env.other_client.set_acl(&format!("/r/releases/{name}"), &[Acl::anyone(Perms::ADMIN)]).await.unwrap();
+        let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
+        let refused = Err(ErrorKind::Server(ErrorCode::NoAuth).into());
+        assert_eq!(followed.ready().await.map(drop), refused);
+
+        env.cut_network();
+        env.sleep_ms(100).await;
+
+        assert_eq!(followed.current().map(drop), refused);
+        assert_eq!(followed.ready().await.map(drop), refused);
+    });
+}
+
+#[test]
 fn a_release_is_stale_if_the_connection_ends_right_behind_the_new_pointer() {
     run(async |env| {
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
