@@ -33,6 +33,26 @@ fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
     });
 }
 
+/// Sends 50 reads at once, each with a timeout of a second. Returns how many have timed out.
+async fn count_timeouts(client: &Client) -> usize {
+    let reads: Vec<_> = (0..50).map(|_| client.exists("/").timeout(SECOND).send()).collect();
+    let errors = futures_util::future::join_all(reads).await.into_iter().filter_map(Result::err);
+    errors.inspect(|error| assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}")).count()
+}
+
+#[test]
+fn pipelined_requests_time_out_only_if_the_server_stops_answering() {
+    run(async |env| {
+        env.limit_replies_per_second(10);
+        let pipelined = env.client.pipelined();
+
+        assert_eq!(count_timeouts(&pipelined).await, 0);
+        assert!(count_timeouts(&env.client).await >= 39);
+        env.set_fault_filter(|_, _| Some(Fault::StopAnswering));
+        assert_eq!(count_timeouts(&pipelined).await, 50);
+    });
+}
+
 #[test]
 fn a_limited_future_that_is_cut_short_by_a_close_may_have_written() {
     run(async |env| {

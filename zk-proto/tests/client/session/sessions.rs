@@ -19,6 +19,26 @@ fn ended(end: End, sent: Sent) -> Error {
 }
 
 #[test]
+fn a_new_validity_margin_applies_at_once_to_all_clones_and_to_the_next_session() {
+    run_with_short_session(async |env| {
+        let clone = env.client.clone();
+        let time_left = async || {
+            clone.sync("/").await.unwrap();
+            clone.valid_until().unwrap().saturating_since(env.now())
+        };
+        assert_eq!(time_left().await, Duration::from_millis(7_500));
+        let before = clone.valid_until().unwrap();
+
+        env.client.set_validity_margin(4 * SECOND);
+
+        assert_eq!(before.saturating_since(clone.valid_until().unwrap()), Duration::from_millis(1_500));
+        env.expire(&env.client);
+        env.wait_for_retries().await;
+        assert_eq!(time_left().await, 6 * SECOND);
+    });
+}
+
+#[test]
 fn a_slow_reader_of_states_sees_the_newest() {
     let (mut server, client) = ScriptedServer::connected();
     let mut states = client.states();
