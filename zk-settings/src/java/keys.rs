@@ -79,7 +79,7 @@ impl<'a> Keys<'a> {
                 // The message omits the key: after a typo in a password's line, it holds the
                 // password.
                 let hint = if property.key.is_ascii() { "" } else { "; its key has a character that is not ASCII" };
-                let reason = format_args!("this security setting is unknown or not supported{hint}");
+                let reason = format!("this security setting is unknown or not supported{hint}");
                 Err(SettingsError::at_line(self.file, property.line, reason))
             }
             None => Ok(()),
