@@ -3,6 +3,8 @@
 
 use std::time::{Duration, SystemTime};
 
+// `humantime` reads no time after 2038 on 32-bit systems, and `jiff` takes much longer to build.
+use der::DateTime;
 use serde_json::Value;
 
 use crate::client::{Error, ErrorKind};
@@ -57,11 +59,13 @@ pub(super) fn lease_end(now: SystemTime, duration: Duration) -> SystemTime {
 
 /// Formats a result of [`lease_end`]. kazoo means UTC, but cannot read a `Z`.
 fn format_time(time: SystemTime) -> String {
-    humantime::format_rfc3339_seconds(time).to_string().replace('Z', "")
+    let since = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    DateTime::from_unix_duration(since).unwrap_or(DateTime::INFINITY).to_string().replace('Z', "")
 }
 
 fn parse_time(text: &str) -> Option<SystemTime> {
-    humantime::parse_rfc3339_weak(text).ok()
+    let time: DateTime = format!("{text}Z").parse().ok()?;
+    SystemTime::UNIX_EPOCH.checked_add(time.unix_duration())
 }
 
 #[cfg(test)]
@@ -169,7 +173,9 @@ mod tests {
             "2001-01-00T00:00:00",
             "2001-01-01T24:00:00",
             "2001-01-01T00:60:00",
-            "2001-01-01T00:00:61",
+            "2001-01-01T00:00:60",
+            "2001-01-01 00:00:00",
+            "2001-01-01T00:00:00.5",
             "2001-01-01T00:00:00+02:00",
             "+001-01-01T00:00:00",
             // The first character is a digit, but takes three bytes and is not ASCII.
