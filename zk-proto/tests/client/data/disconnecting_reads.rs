@@ -77,7 +77,7 @@ fn a_refused_release_does_not_look_damaged_during_a_disconnect() {
 }
 
 #[test]
-fn a_release_is_stale_if_the_connection_ends_right_behind_the_new_pointer() {
+fn a_release_is_stale_from_a_disconnect_right_behind_its_pointer_until_the_latest_is_read() {
     run(async |env| {
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
         releases.publish(&release("first")).await.unwrap();
@@ -102,7 +102,18 @@ fn a_release_is_stale_if_the_connection_ends_right_behind_the_new_pointer() {
         env.unblock_driver();
         env.sleep_ms(1000).await;
 
-        let view = followed.current().unwrap();
+        let mut view = followed.current().unwrap();
         assert_eq!((view.value(), view.is_stale()), (Some(&release("first")), true));
+
+        // The read of the second release is still pending, and is outdated when it completes.
+        releases.publish(&release("third")).await.unwrap();
+        env.clear_fault_filter();
+        env.deliver_frames_singly();
+        env.drop_connection().await;
+        while view.is_stale() {
+            view = followed.changed(&view).await.unwrap();
+        }
+
+        assert_eq!(view.value(), Some(&release("third")));
     });
 }
