@@ -11,7 +11,7 @@ use zk_proto::{
 
 use crate::{
     conformance::{
-        OwnServer, SHORT_TIMEOUT, TestContext, context::AdapterRuntime, is_suspended, pause, process::Process,
+        Need, OwnServer, SHORT_TIMEOUT, TestContext, context::AdapterRuntime, is_suspended, pause, process::Process,
         wait_for_state, wait_until, with_timeout, within,
     },
     ensemble::Direction,
@@ -156,10 +156,15 @@ pub async fn a_client_dropped_while_disconnected_stops_connecting(context: TestC
     let proxy = context.proxy();
     let builder = context.builder(&proxy.connect_string()).close_timeout(Duration::from_millis(200));
     let suspended = with_timeout(builder.clone().connect()).await.unwrap();
+    // After one reply, the client knows whether its server resumes sessions.
+    suspended.exists("/").await.unwrap();
     let mut states = suspended.states();
     proxy.black_hole(Direction::Both);
     proxy.cut();
     wait_for_state(&mut states, is_suspended).await;
+    if !context.supports(Need::ResumableSessions) {
+        assert_eq!(with_timeout(states.next()).await, Some(State::PresumedLost));
+    }
     let connecting = builder.connect_lazy();
     // Waits until each client has a connection attempt stalled in the proxy.
     wait_until(|| proxy.connections() == 2).await;
