@@ -14,6 +14,7 @@ use zk_proto::{
 use crate::support::{
     cluster::{MINUTE, SECOND},
     edge_cases::{cluster_and_two_clients, connect_with_open_nodes},
+    test_env::run,
 };
 
 #[tokio::test(start_paused = true)]
@@ -111,4 +112,27 @@ async fn publish_retries_in_a_new_session_after_an_expiry() {
 
     cluster.expire_before(OpCode::Multi);
     releases.publish(&settings()).await.unwrap();
+}
+
+#[test]
+fn a_view_is_stale_while_releases_are_deleted_faster_than_they_are_read() {
+    run(async |env| {
+        let releases = ConfigReleases::new(&env.other_client, "/config", RawSettings).unwrap().keep(1);
+        let first = releases.publish(&settings()).await.unwrap();
+        let subscriber = ConfigReleases::new(&env.client, "/config", RawSettings).unwrap().follow().unwrap();
+        subscriber.ready().await.unwrap();
+        env.limit_replies_per_second(10);
+
+        let mut last = first.clone();
+        for _ in 0..100 {
+            last = releases.publish(&settings()).await.unwrap();
+            releases.prune().await.unwrap();
+            env.sleep_ms(20).await;
+        }
+
+        let view = subscriber.current().unwrap();
+        assert_eq!((view.name(), view.is_stale()), (Some(&*first), true));
+        let view = subscriber.caught_up().await.unwrap();
+        assert_eq!((view.name(), view.is_stale()), (Some(&*last), false));
+    });
 }
