@@ -55,6 +55,24 @@ fn json_says_that_data_is_gzip() {
 }
 
 #[test]
+fn an_update_through_gzip_keeps_unknown_json_fields() {
+    #[derive(serde::Deserialize, serde::Serialize)]
+    struct Limits {
+        rate: u32,
+    }
+
+    run(async |env| {
+        let text = Gzip::new(Utf8);
+        env.client.create("/a", text.write(&r#"{"rate":1,"blocked":["shop"]}"#.into())).await.unwrap();
+        let value = SharedValue::new(&env.client, "/a", Gzip::new(Json::<Limits>::new())).unwrap();
+
+        value.update(|old| old.map(|old| Limits { rate: old.rate + 1 })).await.unwrap();
+
+        assert_eq!(text.read(&env.data("/a").unwrap()).unwrap(), r#"{"rate":2,"blocked":["shop"]}"#);
+    });
+}
+
+#[test]
 fn gzip_reads_and_writes_up_to_its_limit() {
     let codec = Gzip::new(Utf8).max_unpacked_bytes(1000);
     let longest = "a".repeat(1000);
