@@ -84,7 +84,7 @@ pub fn next_node() -> &'static str {
 /// Returns whether the next call of [`Workload::Mix`] is a write, which every tenth is.
 pub fn is_next_call_a_write() -> bool {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
-    CALLS.fetch_add(1, Ordering::Relaxed) % 10 == 0
+    CALLS.fetch_add(1, Ordering::Relaxed).is_multiple_of(10)
 }
 
 /// Returns the path of a watched node: 18 bytes.
