@@ -53,9 +53,12 @@ impl<T> ReleaseView<T> {
         self.0.rejected()
     }
 
-    /// Returns whether the view may be out of date: there is no connection, the client has not read
-    /// the pointer again since it reconnected, or a newer release was
-    /// [deleted](super::ConfigReleases::keep) before the client could read it.
+    /// Returns whether the view may be out of date, for one of these reasons:
+    ///
+    /// * There is no connection, or the client has not caught up since it reconnected.
+    /// * An ACL or a failed request keeps the client from reading the pointer or its release.
+    /// * A newer release was [deleted](super::ConfigReleases::keep) before the client could read
+    ///   it.
     pub fn is_stale(&self) -> bool {
         self.0.is_stale()
     }
