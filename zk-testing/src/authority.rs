@@ -7,8 +7,9 @@ use std::{
 };
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, ExtendedKeyUsagePurpose, IsCa,
-    KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason, RevokedCertParams, SerialNumber, date_time_ymd,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyIdMethod, KeyPair, KeyUsagePurpose, RevocationReason, RevokedCertParams,
+    SerialNumber, date_time_ymd,
 };
 
 /// The year in which valid certificates expire.
@@ -26,8 +27,7 @@ const PAST_YEAR: i32 = 2000;
 /// assert!(server.certificates.starts_with("-----BEGIN CERTIFICATE-----"));
 /// ```
 pub struct Authority {
-    certificate: rcgen::Certificate,
-    key: KeyPair,
+    issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
 /// A certificate with its key, as PEM.
@@ -52,13 +52,12 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().expect("there is randomness");
-        let certificate = params.self_signed(&key).expect("an authority may sign for itself");
-        Self { certificate, key }
+        Self { issuer: CertifiedIssuer::self_signed(params, key).expect("an authority may sign for itself") }
     }
 
     /// Returns the authority's own certificate as PEM, for the trust stores of clients and servers.
     pub fn pem(&self) -> String {
-        self.certificate.pem()
+        self.issuer.pem()
     }
 
     /// Issues a certificate that a server or a client can use. `names` are host names or IP
@@ -93,7 +92,7 @@ impl Authority {
     }
 
     fn sign(&self, params: &CertificateParams, key: &KeyPair, serial: SerialNumber) -> Identity {
-        let certificate = params.clone().signed_by(key, &self.certificate, &self.key).expect("the authority may sign");
+        let certificate = params.signed_by(key, &self.issuer).expect("the authority may sign");
         Identity { certificates: certificate.pem(), key: key.serialize_pem(), serial }
     }
 
@@ -113,7 +112,7 @@ impl Authority {
             revoked_certs: revoked_certs.collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        let list = params.signed_by(&self.certificate, &self.key).expect("the authority may sign");
+        let list = params.signed_by(&self.issuer).expect("the authority may sign");
         list.pem().expect("a list can be written")
     }
 }

@@ -138,7 +138,7 @@ pub(crate) fn certificate() -> Result<(PathBuf, PathBuf)> {
         fs::create_dir_all(&temp_folder)?;
         let generated = rcgen::generate_simple_self_signed(["localhost".to_owned(), "127.0.0.1".to_owned()])?;
         fs::write(&certificate, generated.cert.pem())?;
-        fs::write(&key, generated.key_pair.serialize_pem())?;
+        fs::write(&key, generated.signing_key.serialize_pem())?;
     }
     Ok((certificate, key))
 }

@@ -12,14 +12,13 @@ mod state;
 use std::{
     env,
     error::Error,
-    fs::File,
-    io::{self, BufReader, Read, Write},
+    io::{self, Read, Write},
     net::{TcpListener, TcpStream},
     sync::Arc,
     thread,
 };
 
-use rustls::{ServerConfig, ServerConnection, StreamOwned};
+use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject}};
 
 use crate::{
     frames::Frames,
@@ -95,9 +94,9 @@ fn serve(stream: &mut (impl Read + Write), state: &State) -> io::Result<()> {
 
 fn tls_config(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, Box<dyn Error>> {
     let certificates =
-        rustls_pemfile::certs(&mut BufReader::new(File::open(certificate)?)).collect::<Result<_, _>>()?;
+        CertificateDer::pem_file_iter(certificate)?.collect::<Result<_, _>>()?;
     let key =
-        rustls_pemfile::private_key(&mut BufReader::new(File::open(key)?))?.ok_or("there is no key in the file")?;
+        PrivateKeyDer::from_pem_file(key)?;
     Ok(Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key)?))
 }
 

@@ -3,14 +3,13 @@
 use std::{
     borrow::Cow,
     env,
-    fs::File,
-    io::{self, BufReader, Read, Write},
+    io::{self, Read, Write},
     net::TcpStream,
     sync::Arc,
 };
 
 use bench_harness::requests;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, pki_types::ServerName};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, pki_types::{CertificateDer, ServerName, pem::PemObject}};
 
 const BUFFER_BYTES: usize = 4 << 20;
 const SMALL_BUFFER_BYTES: usize = 64;
@@ -52,8 +51,8 @@ impl Connection<StreamOwned<ClientConnection, TcpStream>> {
     pub(crate) fn connect_tls(server: &str) -> io::Result<Self> {
         let path = env::var_os("BENCH_CERTIFICATE").ok_or(io::ErrorKind::NotFound)?;
         let mut roots = RootCertStore::empty();
-        for certificate in rustls_pemfile::certs(&mut BufReader::new(File::open(path)?)) {
-            roots.add(certificate?).map_err(io::Error::other)?;
+        for certificate in CertificateDer::pem_file_iter(path).map_err(io::Error::other)? {
+            roots.add(certificate.map_err(io::Error::other)?).map_err(io::Error::other)?;
         }
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let name = ServerName::try_from("localhost").map_err(io::Error::other)?;

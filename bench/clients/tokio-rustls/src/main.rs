@@ -1,7 +1,7 @@
 //! Measures what TLS costs any client on tokio. The program sends pre-encoded requests through
 //! tokio-rustls on a current-thread runtime, and reads the replies without decoding them.
 
-use std::{env, fs::File, io, io::BufReader, sync::Arc};
+use std::{env, io, sync::Arc};
 
 use bench_harness::{
     Args, LARGE_BYTES, LARGE_DATA, LARGE_NODE, LARGE_WINDOW, Measurement, SMALL_NODE, WINDOW, Workload, requests,
@@ -13,7 +13,7 @@ use tokio::{
 use tokio_rustls::{
     TlsConnector,
     client::TlsStream,
-    rustls::{ClientConfig, RootCertStore, pki_types::ServerName},
+    rustls::{ClientConfig, RootCertStore, pki_types::{CertificateDer, ServerName, pem::PemObject}},
 };
 
 fn main() -> io::Result<()> {
@@ -44,8 +44,8 @@ impl Connection {
     async fn connect(server: &str) -> io::Result<Self> {
         let path = env::var_os("BENCH_CERTIFICATE").ok_or(io::ErrorKind::NotFound)?;
         let mut roots = RootCertStore::empty();
-        for certificate in rustls_pemfile::certs(&mut BufReader::new(File::open(path)?)) {
-            roots.add(certificate?).map_err(io::Error::other)?;
+        for certificate in CertificateDer::pem_file_iter(path).map_err(io::Error::other)? {
+            roots.add(certificate.map_err(io::Error::other)?).map_err(io::Error::other)?;
         }
         let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
         let name = ServerName::try_from("localhost").map_err(io::Error::other)?;

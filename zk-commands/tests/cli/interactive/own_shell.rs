@@ -118,9 +118,9 @@ fn resizing_the_terminal_during_a_command_blocks_nothing() {
     if without_terminal() {
         return;
     }
-    // Each resize sends SIGWINCH, for which rustyline's handler writes to a socket. A write to a
-    // full socket could block, so send far more signals than it has room for. `sleep 0` spaces the
-    // signals out, because the kernel merges pending ones.
+    // Each resize sends SIGWINCH. If rustyline's handler stayed installed during a command, it
+    // would block once its socket is full, so send far more signals than that has room for.
+    // `sleep 0` spaces the signals out, because the kernel merges pending ones.
     let script = "for i in $(seq 1500); do kill -WINCH $PPID; sleep 0; done; echo resized";
     let script = temp_file("resize.sh", script.as_bytes());
     let (server, zk) = in_memory();
