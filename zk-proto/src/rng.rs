@@ -14,9 +14,8 @@ impl Rng {
     pub(crate) fn new(seed: [u8; 32]) -> Self {
         let mut state = [0; 4];
         let mut carry = 0_u64;
-        for (word, bytes) in state.iter_mut().zip(seed.chunks_exact(8)) {
-            let bytes = bytes.try_into().expect("chunks of 32 bytes by 8 are 8 bytes long");
-            let mut input = carry.wrapping_add(u64::from_le_bytes(bytes));
+        for (word, bytes) in state.iter_mut().zip(seed.as_chunks().0) {
+            let mut input = carry.wrapping_add(u64::from_le_bytes(*bytes));
             carry = split_mix(&mut input);
             *word = carry;
         }
@@ -139,8 +138,8 @@ mod tests {
     fn the_all_zero_state_is_avoided() {
         let mut seed = [0; 32];
         // `split_mix` adds `GOLDEN` and maps 0 to 0, so this seed gives the all-zero state.
-        for word in seed.chunks_exact_mut(8) {
-            word.copy_from_slice(&GOLDEN.wrapping_neg().to_le_bytes());
+        for word in seed.as_chunks_mut().0 {
+            *word = GOLDEN.wrapping_neg().to_le_bytes();
         }
         let mut rng = Rng::new(seed);
 

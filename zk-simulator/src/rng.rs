@@ -64,8 +64,8 @@ impl Rng {
     /// Returns a seed for another generator.
     pub fn seed(&mut self) -> [u8; 32] {
         let mut seed = [0; 32];
-        for part in seed.chunks_exact_mut(8) {
-            part.copy_from_slice(&self.number().to_be_bytes());
+        for part in seed.as_chunks_mut().0 {
+            *part = self.number().to_be_bytes();
         }
         seed
     }

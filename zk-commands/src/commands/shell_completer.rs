@@ -97,7 +97,7 @@ fn final_insertion(word: &str) -> String {
         return format!("{quoted} ");
     }
     // Leave the quote open, so that the user can continue with a child's name.
-    quoted.strip_suffix(['"', '\'']).unwrap_or(&quoted).to_string()
+    quoted.trim_suffix(['"', '\'']).to_string()
 }
 
 fn is_shell_only_command(word: &str) -> bool {

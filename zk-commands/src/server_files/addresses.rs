@@ -56,7 +56,7 @@ impl Addresses {
 fn find_session_id(line: &str) -> Option<SessionId> {
     let mut rest = line;
     while let Some((_, after)) = rest.split_once("session") {
-        let number = after.strip_prefix("id").unwrap_or(after).trim_start_matches([' ', ':', '=']);
+        let number = after.trim_prefix("id").trim_start_matches([' ', ':', '=']);
         if let Some(number) = number.strip_prefix("0x") {
             let digits = number.find(|character: char| !character.is_ascii_hexdigit()).unwrap_or(number.len());
             return u64::from_str_radix(&number[..digits], 16).ok().map(|id| SessionId(id as i64));

@@ -32,12 +32,12 @@ impl HashKey {
             self.0 ^ 0x6c79_6765_6e65_7261,
             self.1 ^ 0x7465_6462_7974_6573,
         ]);
-        let mut words = bytes.chunks_exact(8);
-        for word in &mut words {
-            state.write_word(u64::from_le_bytes(word.try_into().expect("chunks of 8 bytes are 8 bytes long")));
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            state.write_word(u64::from_le_bytes(*word));
         }
         // The remaining bytes, and the length modulo 256 in the highest byte.
-        let rest = words.remainder().iter().rev().fold(0, |rest, byte| rest << 8 | u64::from(*byte));
+        let rest = rest.iter().rev().fold(0, |rest, byte| rest << 8 | u64::from(*byte));
         state.write_word((bytes.len() as u64) << 56 | rest);
         state.finish()
     }

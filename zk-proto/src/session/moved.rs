@@ -15,7 +15,8 @@ const FAILURE_BYTES: usize = 13;
 pub(super) fn in_multi(body: &[u8]) -> Option<DisconnectReason> {
     let failed = OpCode::Error.code().to_be_bytes();
     let moved = ErrorCode::SessionMoved.code().to_be_bytes();
-    let mut failures = body.chunks_exact(FAILURE_BYTES).take_while(|result| result.starts_with(&failed));
+    let (results, _) = body.as_chunks::<FAILURE_BYTES>();
+    let mut failures = results.iter().take_while(|result| result.starts_with(&failed));
     let cause = || DisconnectReason::Transport("the leader takes another server for the session's owner".into());
     failures.any(|result| result.ends_with(&moved)).then(cause)
 }

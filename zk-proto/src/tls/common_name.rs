@@ -80,6 +80,5 @@ fn matches_host(server: &ServerName<'_>, common_name: &str) -> bool {
     }
     let pattern = common_name.to_ascii_lowercase();
     let Some((prefix, suffix)) = pattern.split_once('*') else { return host == pattern };
-    let wildcard_part = host.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
-    wildcard_part.is_some_and(|wildcard_part| !wildcard_part.contains('.'))
+    host.strip_circumfix(prefix, suffix).is_some_and(|wildcard_part| !wildcard_part.contains('.'))
 }

@@ -125,7 +125,7 @@ pub(super) fn split(line: &str) -> (&str, &str) {
     });
     let (key, rest) = line.split_at(end.unwrap_or(line.len()));
     let rest = rest.trim_start_matches(BLANKS);
-    (key, rest.strip_prefix(['=', ':']).unwrap_or(rest).trim_start_matches(BLANKS))
+    (key, rest.trim_prefix(['=', ':']).trim_start_matches(BLANKS))
 }
 
 /// Decodes backslash escapes. Returns `None` if one is incomplete.

@@ -80,9 +80,9 @@ pub(super) fn password(session: i64) -> [u8; 16] {
     const MASK: u64 = (1 << 48) - 1;
     let mut state = (session as u64 ^ SECRET ^ MULTIPLIER) & MASK;
     let mut password = [0; 16];
-    for word in password.chunks_exact_mut(4) {
+    for word in password.as_chunks_mut().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
-        word.copy_from_slice(&(state >> 16).to_le_bytes()[..4]);
+        *word = ((state >> 16) as u32).to_le_bytes();
     }
     password
 }

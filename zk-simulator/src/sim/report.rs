@@ -126,9 +126,8 @@ impl Trace {
 
     /// Mixes bytes into the digest, eight at a time.
     fn mix_bytes(&mut self, bytes: &[u8]) {
-        let words = bytes.chunks_exact(8);
-        let rest = words.remainder();
-        self.mix(words.map(|word| u64::from_le_bytes(word.try_into().expect("a chunk has eight bytes"))));
+        let (words, rest) = bytes.as_chunks();
+        self.mix(words.iter().copied().map(u64::from_le_bytes));
         self.mix(rest.iter().copied().map(u64::from));
     }
 

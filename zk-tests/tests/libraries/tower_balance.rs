@@ -24,7 +24,7 @@ fn the_docs_show_the_example_that_is_tested() {
     let source = include_str!("../../../zk-proto/src/recipes/discovery/events.rs");
     let docs = source.lines().filter_map(|line| line.trim_start().strip_prefix("///"));
     let block = docs.skip_while(|line| *line != " ```ignore").skip(1).take_while(|line| *line != " ```");
-    let shown: Vec<_> = block.map(|line| line.strip_prefix(' ').unwrap_or(line)).collect();
+    let shown: Vec<_> = block.map(|line| line.trim_prefix(' ')).collect();
 
     assert_eq!(shown, include_str!("tower_balance/example.rs").lines().collect::<Vec<_>>());
 }

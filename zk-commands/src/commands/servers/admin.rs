@@ -135,7 +135,7 @@ impl Admin {
                 // Print each failure except the last, which is returned for the caller to print.
                 Err(failure) => {
                     if let Some(previous) = last_failure.replace(failure.at_server(server)) {
-                        previous.print(options.json);
+                        _ = previous.print(options.json);
                     }
                 }
             }

@@ -48,7 +48,7 @@ struct Change {
 }
 
 fn version(text: &str) -> Result<Zxid, &'static str> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
+    let digits = text.trim_prefix("0x");
     i64::from_str_radix(digits, 16).map(Zxid).map_err(|_| "expected a version in hexadecimal, such as 100000000")
 }
 

@@ -9,10 +9,8 @@ use zk_proto::{
 /// Parses hex digits, in upper or lower case.
 pub(super) fn unhex(text: &str) -> Option<Bytes> {
     let digits = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<Vec<_>>>()?;
-    if digits.len() % 2 != 0 {
-        return None;
-    }
-    digits.chunks_exact(2).map(|pair| u8::try_from(pair[0] * 16 + pair[1]).ok()).collect()
+    let (pairs, []) = digits.as_chunks() else { return None };
+    pairs.iter().map(|[high, low]| u8::try_from(high * 16 + low).ok()).collect()
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {

@@ -211,7 +211,7 @@ fn prefix_of(name: &str) -> Option<&str> {
 fn recognized_by(prefix: &str) -> Option<&'static str> {
     let ends_with_word = |word| prefix.strip_suffix(word).is_some_and(|rest| rest.is_empty() || rest.ends_with('-'));
     // ZooKeeper's `WriteLock` uses `x-<session id>-`.
-    let session = prefix.strip_prefix("x-").and_then(|rest| rest.strip_suffix('-'));
+    let session = prefix.strip_circumfix("x-", '-');
     if ends_with_word("lock-") {
         Some("ElectionLayout::CuratorSelector, or Lock")
     } else if ends_with_word("latch-") {

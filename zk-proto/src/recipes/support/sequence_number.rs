@@ -36,7 +36,7 @@ impl Number {
     /// Parses a sequence number in the server's format, `%010d`: ten characters, padded with zeros
     /// after any minus sign. A negative number with ten digits has eleven characters.
     pub(crate) fn parse(text: &str) -> Option<Self> {
-        let digits = text.strip_prefix('-').unwrap_or(text);
+        let digits = text.trim_prefix('-');
         let is_long_negative = text.len() == 11 && digits.len() == 10 && !digits.starts_with('0');
         let has_valid_width = text.len() == 10 || is_long_negative;
         let is_number = has_valid_width && digits.bytes().all(|byte| byte.is_ascii_digit());

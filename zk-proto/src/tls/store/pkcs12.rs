@@ -122,9 +122,7 @@ fn add_bag(bag: &SafeBag, contents: &mut Contents) -> Result<(), Failure> {
         pkcs12::PKCS_12_KEY_BAG_OID | pkcs12::PKCS_12_PKCS8_KEY_BAG_OID => {
             // Decode the UTF-16 alias here, because `BmpString` of `der` refuses characters beyond
             // U+FFFF, which Java accepts.
-            let pairs = attribute_bytes(FRIENDLY_NAME).unwrap_or_default().chunks_exact(2);
-            let units: Vec<_> = pairs.map(|pair| u16::from_be_bytes([pair[0], pair[1]])).collect();
-            let alias = String::from_utf16_lossy(&units);
+            let alias = String::from_utf16be_lossy(attribute_bytes(FRIENDLY_NAME).unwrap_or_default());
             // This is the RFC's `pkcs8ShroudedKeyBag`.
             let is_encrypted = bag.bag_id == pkcs12::PKCS_12_PKCS8_KEY_BAG_OID;
             contents.keys.push(StoredKey { alias, id: key_id, der: value.to_vec(), is_encrypted });

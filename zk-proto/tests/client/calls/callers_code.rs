@@ -48,6 +48,7 @@ struct RequestOwningWaker(
     #[expect(dead_code, reason = "it is there to be dropped")] Mutex<ResponseFuture<(Bytes, Stat)>>,
 );
 
+#[expect(clippy::manual_noop_waker, reason = "the waker owns a request")]
 impl Wake for RequestOwningWaker {
     fn wake(self: Arc<Self>) {}
 }

@@ -124,6 +124,7 @@ async fn after_sequence_overflow_a_writer_does_not_overtake_a_downgrade() {
 #[tokio::test(start_paused = true)]
 async fn dropping_the_future_of_lost_releases_its_waker() {
     struct Task;
+    #[expect(clippy::manual_noop_waker, reason = "the test counts its references")]
     impl Wake for Task {
         fn wake(self: Arc<Self>) {}
     }

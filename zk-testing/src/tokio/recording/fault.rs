@@ -256,7 +256,7 @@ impl Injection {
 
     fn parse(name: &str) -> Option<Self> {
         let (point, rest) = name.trim().strip_prefix('c')?.split_once('-')?;
-        let fault_name = rest.strip_suffix(SECOND_VARIANT_SUFFIX).unwrap_or(rest);
+        let fault_name = rest.trim_suffix(SECOND_VARIANT_SUFFIX);
         let fault = Fault::ALL.into_iter().find(|known| known.name() == fault_name)?;
         let variant = if !rest.ends_with(SECOND_VARIANT_SUFFIX) {
             Variant::Basic

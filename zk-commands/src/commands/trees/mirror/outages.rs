@@ -1,7 +1,6 @@
 //! Tells the user of `mirror --follow` when an ensemble is unreachable.
 
 use std::{
-    convert::Infallible,
     sync::mpsc::{Receiver, RecvTimeoutError},
     time::{Duration, Instant},
 };
@@ -22,7 +21,7 @@ struct Outage {
 
 /// Prints a note when the source or target becomes unreachable, and when it is back. Otherwise an
 /// outage would look like a tree without changes. Runs until the sender of `ended` is dropped.
-pub(super) fn report_outages(sides: [(&str, &Client); 2], ended: &Receiver<Infallible>) {
+pub(super) fn report_outages(sides: [(&str, &Client); 2], ended: &Receiver<!>) {
     let mut outages: [Option<Outage>; 2] = [None, None];
     while let Err(RecvTimeoutError::Timeout) = ended.recv_timeout(CHECK_INTERVAL) {
         for ((side, client), outage) in sides.into_iter().zip(&mut outages) {
