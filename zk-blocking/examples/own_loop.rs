@@ -158,10 +158,10 @@ impl Service {
         loop {
             // Polls the future first, so that the `turn` call below sends its requests.
             let mut cx = Context::from_waker(&self.waker);
-            if let Some(updater) = &mut self.updater {
-                if updater.as_mut().poll(&mut cx).is_ready() {
-                    self.updater = None;
-                }
+            if let Some(updater) = &mut self.updater
+                && updater.as_mut().poll(&mut cx).is_ready()
+            {
+                self.updater = None;
             }
             if let Some(end) = self.driver.turn() {
                 return Ok(end);

@@ -69,7 +69,7 @@ pub(crate) async fn work(name: &str, number: usize, client: Client) -> Result<()
     }
     // Members with odd numbers do not leave: their sessions end with their clients, and the server
     // deletes their nodes.
-    if number % 2 == 0 { client.timeout(TIMEOUT, membership.leave()).await } else { Ok(()) }
+    if number.is_multiple_of(2) { client.timeout(TIMEOUT, membership.leave()).await } else { Ok(()) }
 }
 
 /// The terminal, or another output.

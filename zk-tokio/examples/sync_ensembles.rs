@@ -47,10 +47,10 @@ pub(crate) async fn sync(source: &Client, target: &Client, root: &str) -> Result
             continue;
         }
         for change in changes {
-            if let Err(error) = change.await {
-                if !is_recoverable(&error) {
-                    return Err(error);
-                }
+            if let Err(error) = change.await
+                && !is_recoverable(&error)
+            {
+                return Err(error);
             }
         }
         // Any other view may lack these writes, and the next comparison would repeat them.

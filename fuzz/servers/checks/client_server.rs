@@ -180,7 +180,7 @@ impl SessionAndServer {
         let read = Some((kind, path.to_owned()));
         // About half of the reads are resent after a disconnect. Those also declare their node
         // small, which lets the session batch them.
-        let options = SubmitOptions { resend: tag % 2 == 0, ..SubmitOptions::default() };
+        let options = SubmitOptions { resend: tag.is_multiple_of(2), ..SubmitOptions::default() };
         let max_node_bytes = if options.resend { 100 } else { ANY_SIZE };
         if let Ok(id) = self.session.submit_small(request, max_node_bytes, tag, options) {
             self.ledger.on_submit(tag, PendingRequest { id: Some(id), read, watch: None });
@@ -302,11 +302,11 @@ impl SessionAndServer {
 
     fn drain_events(&mut self) {
         while let Some(event) = self.session.poll_event() {
-            if let Event::Reply { tag, result: Ok(reply) } = &event {
-                if let Some((Read::Data, path)) = &self.ledger.pending[tag].read {
-                    let node = reply.clone().decode::<GetData<'_>>().expect("the server sends valid replies");
-                    assert_eq!(node.data.as_deref(), Some(path.as_bytes()), "a read of {path} returned wrong data");
-                }
+            if let Event::Reply { tag, result: Ok(reply) } = &event
+                && let Some((Read::Data, path)) = &self.ledger.pending[tag].read
+            {
+                let node = reply.clone().decode::<GetData<'_>>().expect("the server sends valid replies");
+                assert_eq!(node.data.as_deref(), Some(path.as_bytes()), "a read of {path} returned wrong data");
             }
             self.ledger.on_event(event);
         }

@@ -67,11 +67,11 @@ impl FromStr for When {
         }
         // jiff would parse `10:00:00` as a span of ten hours, but it looks like a time of day. So
         // text with a colon is never a span.
-        if !text.contains(':') {
-            if let Ok(span) = text.parse::<Span>() {
-                // jiff parses `2 hours ago` as a negative span. Here it means the same as `2h`.
-                return Ok(Self::Ago(span.abs()));
-            }
+        if !text.contains(':')
+            && let Ok(span) = text.parse::<Span>()
+        {
+            // jiff parses `2 hours ago` as a negative span. Here it means the same as `2h`.
+            return Ok(Self::Ago(span.abs()));
         }
         parse_time(text)
     }
@@ -102,10 +102,10 @@ fn parse_time(text: &str) -> Result<When, String> {
 
 /// Splits off a last word such as `Europe/Berlin` or `+0100`, or a final `Z`.
 fn split_trailing_zone(text: &str) -> (&str, Option<&str>) {
-    if let Some((time, last_word)) = text.rsplit_once(' ') {
-        if !last_word.starts_with(|first: char| first.is_ascii_digit()) {
-            return (time, Some(last_word));
-        }
+    if let Some((time, last_word)) = text.rsplit_once(' ')
+        && !last_word.starts_with(|first: char| first.is_ascii_digit())
+    {
+        return (time, Some(last_word));
     }
     match text.strip_suffix(['Z', 'z']) {
         Some(time) => (time, Some("Z")),

@@ -109,11 +109,9 @@ pub(crate) fn serve(client: Client, driver: Driver, listener: TcpListener) -> Re
         }
 
         // Polls the future first, so that the `turn` call below sends its new requests.
-        if is_updating {
-            if let task::Poll::Ready(outcome) = updater.as_mut().poll(&mut cx) {
-                outcome?;
-                is_updating = false;
-            }
+        if is_updating && let task::Poll::Ready(outcome) = updater.as_mut().poll(&mut cx) {
+            outcome?;
+            is_updating = false;
         }
         // True if the visitors need another pass without waiting.
         let is_busy = greeter.serve(&greeting.borrow());

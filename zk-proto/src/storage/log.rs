@@ -71,10 +71,10 @@ impl LogDecoder {
             self.offset += FileHeader::MIN_BYTES as u64;
             self.state = State::Records;
         }
-        if self.state == State::Records {
-            if let Some(item) = self.take_record(input)? {
-                return Ok(Some(item));
-            }
+        if self.state == State::Records
+            && let Some(item) = self.take_record(input)?
+        {
+            return Ok(Some(item));
         }
         if self.state == State::Padding {
             self.take_padding(input)?;

@@ -54,10 +54,10 @@ impl<'a> Keys<'a> {
         let alias = KAFKA_ALIASES.iter().find(|(name, _)| *name == key);
         let kafka = alias.and_then(|(_, alias)| self.remaining.remove(*alias));
         let zookeeper = self.remaining.remove(key);
-        if let (Some(zookeeper), Some(kafka)) = (&zookeeper, &kafka) {
-            if zookeeper.value != kafka.value {
-                return Err(self.error(kafka, format_args!("{key} in line {} has another value", zookeeper.line)));
-            }
+        if let (Some(zookeeper), Some(kafka)) = (&zookeeper, &kafka)
+            && zookeeper.value != kafka.value
+        {
+            return Err(self.error(kafka, format_args!("{key} in line {} has another value", zookeeper.line)));
         }
         let Some(property) = zookeeper.or(kafka) else { return Ok(None) };
         parse(&property.value).map(Some).map_err(|reason| self.error(&property, reason))

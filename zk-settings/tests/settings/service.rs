@@ -57,11 +57,11 @@ const DEBIAN_JARS: [&str; 5] =
 #[ignore = "another test runs this as a process"]
 fn run_example() {
     // True only if `Service::start` has launched this test binary, not under `--include-ignored`.
-    if is_child_process() {
-        if let Err(error) = example::main() {
-            println!("{ERROR_PREFIX}{error}");
-            process::exit(1);
-        }
+    if is_child_process()
+        && let Err(error) = example::main()
+    {
+        println!("{ERROR_PREFIX}{error}");
+        process::exit(1);
     }
 }
 

@@ -392,10 +392,10 @@ impl Oracle {
     /// Appends a change to the history. Also records which of its watch events an ACL suppresses.
     fn record_change(&mut self, zxid: Zxid, path: &Arc<str>, kind: WatchedEventKind) {
         // A creation or deletion also triggers the child watches of the parent.
-        if kind != WatchedEventKind::NodeDataChanged {
-            if let Some(parent) = path::parent(path) {
-                self.withhold_if_unreadable(zxid, parent);
-            }
+        if kind != WatchedEventKind::NodeDataChanged
+            && let Some(parent) = path::parent(path)
+        {
+            self.withhold_if_unreadable(zxid, parent);
         }
         self.withhold_if_unreadable(zxid, path);
         if kind == WatchedEventKind::NodeDeleted {

@@ -267,7 +267,7 @@ fn default_thread_count() -> Option<usize> {
 }
 
 fn is_in_sample(test_name: &str) -> bool {
-    sample_hash(test_name, sample_seed()) % SAMPLE_ONE_IN == 0
+    sample_hash(test_name, sample_seed()).is_multiple_of(SAMPLE_ONE_IN)
 }
 
 /// Returns the number that selects the sample: zero, unless a variable sets it.

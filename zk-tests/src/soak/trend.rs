@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn a_series_that_stops_growing_after_warm_up_is_flat() {
-        let noisy = |second: usize| 1e6 + if second % 4 == 0 { 1e5 } else { 0.0 };
+        let noisy = |second: usize| 1e6 + if second.is_multiple_of(4) { 1e5 } else { 0.0 };
         assert_eq!(not_flat(&samples(noisy)), Vec::<&str>::new());
         let warming = |second: usize| if second < 30 { second as f64 * 1e6 } else { 3e7 };
         assert_eq!(not_flat(&samples(warming)), Vec::<&str>::new());

@@ -43,7 +43,7 @@ fn nodes(server: &TestServer) -> Vec<String> {
 /// Throttles each read of a node, `addWatch` and `setACL` twice before it passes.
 fn twice(request: &Request<'_>) -> bool {
     matches!(request.op, OpCode::Exists | OpCode::GetData | OpCode::GetAcl | OpCode::AddWatch | OpCode::SetAcl)
-        && request.attempt % 3 != 0
+        && !request.attempt.is_multiple_of(3)
 }
 
 /// Asserts that a command succeeds under `rule`, and has the same effect as without throttling.
@@ -117,8 +117,9 @@ fn counters_advance_by_exactly_their_steps() {
 
 #[test]
 fn transactions_and_permission_trials_are_resent_more_than_a_few_times() {
-    let five_times =
-        |request: &Request<'_>| matches!(request.op, OpCode::Multi | OpCode::Sync) && request.attempt % 6 != 0;
+    let five_times = |request: &Request<'_>| {
+        matches!(request.op, OpCode::Multi | OpCode::Sync) && !request.attempt.is_multiple_of(6)
+    };
 
     assert_same_effect(five_times, "mv /a/changed /c", "");
     assert_same_effect(five_times, "acl set -R /a ip:127.0.0.1:rwa", "");

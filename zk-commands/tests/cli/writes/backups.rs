@@ -359,10 +359,10 @@ fn an_export_leaves_out_the_descendants_of_a_node_that_was_briefly_deleted() {
     // The export first reads all data, and then the ACLs of `/t`, `/t/job` and so on.
     let mut after_acl_reads = ["rm -r /t/job", "create -p /t/job/a/b"].into_iter();
     let proxy = proxy_with_reply_hook(server.address(), move |op| {
-        if op == OpCode::GetAcl {
-            if let Some(line) = after_acl_reads.next() {
-                other.ok(line);
-            }
+        if op == OpCode::GetAcl
+            && let Some(line) = after_acl_reads.next()
+        {
+            other.ok(line);
         }
         ReplyAction::Forward
     });

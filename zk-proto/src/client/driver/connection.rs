@@ -152,10 +152,10 @@ impl<S, F: Future<Output = Result<Dialled<S>, DialError>> + Unpin> Connection<S,
                 let received = open.receive(self.id, machine, io, cx, now);
                 // Do this even if the read ended with an error: a server closes the connection
                 // right after it has answered a four-letter word.
-                if open.has_answered {
-                    if let Some(address) = open.unconfirmed_address.take() {
-                        silent_addresses.forget(address);
-                    }
+                if open.has_answered
+                    && let Some(address) = open.unconfirmed_address.take()
+                {
+                    silent_addresses.forget(address);
                 }
                 received.unwrap_or_else(|error| {
                     self.fail(machine, &error, now);

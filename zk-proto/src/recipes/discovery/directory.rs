@@ -201,10 +201,10 @@ impl ServiceDirectory {
             Some(decoded)
         });
         // `values` holds a lock, so warn after it.
-        if let Some(path) = newly_invalid.get() {
-            if self.client.note_skip(Skip::NotAnInstance, self.cache.path()) {
-                Report::NotAnInstance.emit(&self.client, path);
-            }
+        if let Some(path) = newly_invalid.get()
+            && self.client.note_skip(Skip::NotAnInstance, self.cache.path())
+        {
+            Report::NotAnInstance.emit(&self.client, path);
         }
         ServiceView { nodes, children }
     }

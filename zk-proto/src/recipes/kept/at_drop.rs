@@ -40,10 +40,10 @@ impl NodeAtDrop {
     /// whether the task has ever found the node.
     pub(super) fn has_changed_since(&self, client: &Background, current: Option<Stat>, was_seen: bool) -> bool {
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Read::Pending(reply) = &mut *read {
-            if let Some(result) = reply.now_or_never() {
-                *read = result.map_or(Read::Failed, Read::Answered);
-            }
+        if let Read::Pending(reply) = &mut *read
+            && let Some(result) = reply.now_or_never()
+        {
+            *read = result.map_or(Read::Failed, Read::Answered);
         }
         // After an outage, the reply may already show a successor's write.
         let is_timely = client.connection_count() == self.connections.max(1);

@@ -117,12 +117,12 @@ impl<V> PersistentMap<V> {
 impl<V: Clone> PersistentMap<V> {
     pub(crate) fn insert(&mut self, key: Arc<str>, value: V) {
         // Fast path for keys in ascending order: append to the list, unless a clone shares it.
-        if self.can_append(&key) {
-            if let Some(list) = Arc::get_mut(&mut self.list) {
-                list.push((key, value));
-                self.len += 1;
-                return;
-            }
+        if self.can_append(&key)
+            && let Some(list) = Arc::get_mut(&mut self.list)
+        {
+            list.push((key, value));
+            self.len += 1;
+            return;
         }
         if !self.contains_key(&key) {
             self.len += 1;

@@ -115,10 +115,11 @@ fn origins(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
 
     // The first field itself may have been edited.
     let mut changed = origins.iter().enumerate().filter(|(index, origin)| **origin != Some(*index));
-    if let (Some((index, None)), None) = (changed.next(), changed.next()) {
-        if old.len() == new.len() && differ_in_one_field(old[index], new[index]) {
-            origins[index] = Some(index);
-        }
+    if let (Some((index, None)), None) = (changed.next(), changed.next())
+        && old.len() == new.len()
+        && differ_in_one_field(old[index], new[index])
+    {
+        origins[index] = Some(index);
     }
     origins
 }

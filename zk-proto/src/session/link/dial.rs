@@ -102,7 +102,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     pub(super) fn is_round_over(&self, dials_per_round: usize) -> bool {
-        self.dials_since_stable as usize % dials_per_round.max(1) == 0
+        (self.dials_since_stable as usize).is_multiple_of(dials_per_round.max(1))
     }
 
     /// Returns the time left to reconnect. `None` if there is no session, or its timeout has

@@ -208,10 +208,10 @@ impl<W: Clone> Registry<W> {
         zxid: Option<Zxid>,
         follows_derived_event: bool,
     ) -> PersistentDelivery {
-        if matches!(kind, WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted) {
-            if let Some(is_deleted) = self.deleted_while_setting.get_mut(&path) {
-                *is_deleted = kind == WatchedEventKind::NodeDeleted;
-            }
+        if matches!(kind, WatchedEventKind::NodeCreated | WatchedEventKind::NodeDeleted)
+            && let Some(is_deleted) = self.deleted_while_setting.get_mut(&path)
+        {
+            *is_deleted = kind == WatchedEventKind::NodeDeleted;
         }
         if self.server_keeps_persistent_watch(path) {
             // The server reports child changes to the persistent watch itself, so a tracker is no

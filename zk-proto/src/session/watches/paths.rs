@@ -211,7 +211,7 @@ mod tests {
         assert_eq!(add(&mut paths, &names[7]), keys[7], "a known path must keep its key");
 
         // Forgetting two thirds of the paths is enough to trigger a copy.
-        let is_kept = |number: usize| number % 3 == 0;
+        let is_kept = |number: usize| number.is_multiple_of(3);
         for (number, key) in keys.iter().enumerate() {
             if !is_kept(number) {
                 paths.forget(*key);

@@ -156,11 +156,11 @@ impl<T, W: Clone> Session<T, W> {
             return self.drop_persistent_watches();
         }
         // What ClickHouse Keeper supports is known only after its feature flags.
-        if ready.send_state == SendState::Running {
-            if let Some(registry) = self.watches.existing() {
-                // This server may accept a persistent watch, which a watch flag would replace.
-                registry.server_refuses_persistent = false;
-            }
+        if ready.send_state == SendState::Running
+            && let Some(registry) = self.watches.existing()
+        {
+            // This server may accept a persistent watch, which a watch flag would replace.
+            registry.server_refuses_persistent = false;
         }
     }
 

@@ -55,7 +55,7 @@ pub(super) fn decrypt_sequence(
     block_bytes: usize,
     decrypt: impl FnOnce() -> Option<Vec<u8>>,
 ) -> Result<Vec<u8>, Failure> {
-    if data.is_empty() || data.len() % block_bytes != 0 {
+    if data.is_empty() || !data.len().is_multiple_of(block_bytes) {
         return Err(Failure::Damaged);
     }
     // One wrong password in 256 gives valid padding, so also check that the plaintext is DER.

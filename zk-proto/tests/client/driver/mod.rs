@@ -116,10 +116,10 @@ fn try_connect(net: &Network, builder: Builder) -> (Result<Client, Error>, Durat
     for step in 0..MAX_STEPS {
         _ = event_loop.poll();
         net.serve();
-        if connecting.wakes.take_count() > 0 {
-            if let Poll::Ready(result) = connecting.poll() {
-                return (result, STEP * step);
-            }
+        if connecting.wakes.take_count() > 0
+            && let Poll::Ready(result) = connecting.poll()
+        {
+            return (result, STEP * step);
         }
         net.advance(STEP);
     }

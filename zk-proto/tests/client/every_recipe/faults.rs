@@ -195,10 +195,10 @@ async fn acquire_and_release(env: &TestEnv, recipe: &Exclusive) {
     let take = async || env.retry_once(async || (recipe.acquire)(&env.client).await).await;
     let holder = take().await;
     let node = holder.node();
-    if let Some(release) = holder.release() {
-        if env.ok_unless_injected(release.await).is_some() {
-            assert!(env.data(&node).is_none(), "{node} is left");
-        }
+    if let Some(release) = holder.release()
+        && env.ok_unless_injected(release.await).is_some()
+    {
+        assert!(env.data(&node).is_none(), "{node} is left");
     }
 
     let holder = take().await;

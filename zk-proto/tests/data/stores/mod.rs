@@ -13,7 +13,7 @@ fn parse_section(section: &str) -> (&str, Vec<u8>) {
     // Skip the rest of the header line. `lines` also removes any CR that Git has added.
     let lines = text.lines().skip(1);
     if name.ends_with(".pem") || name.ends_with(".key") {
-        return (name, lines.flat_map(|line| line.bytes().chain([b'\n'])).collect());
+        return (name, lines.flat_map(|line| line.bytes().chain(*b"\n")).collect());
     }
     let pairs = lines.flat_map(|line| (0..line.len()).step_by(2).map(move |at| &line[at..at + 2]));
     (name, pairs.map(|pair| u8::from_str_radix(pair, 16).expect("two hexadecimal digits")).collect())

@@ -131,7 +131,7 @@ impl FaultySession {
             timeout_start: Duration::ZERO,
             is_killed: false,
             // Not every system reports TCP acknowledgements, so half of the runs do without.
-            reports_tcp_acks: seed % 2 == 0,
+            reports_tcp_acks: seed.is_multiple_of(2),
             retransmissions: 3,
         }
     }

@@ -184,11 +184,11 @@ impl Connections {
 
     pub(super) fn remove(&mut self, slot: ConnectionSlot) {
         self.set_deadline(slot, None);
-        if let Some(entry) = self.entries.get_mut(slot.index()) {
-            if entry.connection.take().is_some() {
-                entry.generation = entry.generation.wrapping_add(1);
-                self.free.push(slot);
-            }
+        if let Some(entry) = self.entries.get_mut(slot.index())
+            && entry.connection.take().is_some()
+        {
+            entry.generation = entry.generation.wrapping_add(1);
+            self.free.push(slot);
         }
     }
 
@@ -243,11 +243,11 @@ impl Connections {
     }
 
     pub(super) fn mark_ready(&mut self, slot: ConnectionSlot) {
-        if let Some(connection) = self.get_mut(slot) {
-            if !connection.is_ready {
-                connection.is_ready = true;
-                self.ready.push_back(slot);
-            }
+        if let Some(connection) = self.get_mut(slot)
+            && !connection.is_ready
+        {
+            connection.is_ready = true;
+            self.ready.push_back(slot);
         }
     }
 

@@ -275,10 +275,11 @@ impl Tree {
         let after = node.data_len();
         self.update_quota_on_set_data(path, before, after);
         // Keeper counts a change of a child's data in the parent's `cversion`.
-        if self.is_keeper && path != "/" {
-            if let Some(parent) = parent(path).and_then(|path| self.get_mut(path)) {
-                parent.child_data_changes = parent.child_data_changes.wrapping_add(1);
-            }
+        if self.is_keeper
+            && path != "/"
+            && let Some(parent) = parent(path).and_then(|path| self.get_mut(path))
+        {
+            parent.child_data_changes = parent.child_data_changes.wrapping_add(1);
         }
         Some((stat, acl))
     }

@@ -68,12 +68,12 @@ impl Server {
                 let creation = Creation { path: path.clone(), data, acl: acl.clone(), owner, parent_sequence };
                 let created = self.tree.create(creation, zxid, wall_ms);
                 let (stat, parent_acl) = created.ok_or(ErrorCode::DataInconsistency)?;
-                if let Owner::Session(session) = owner {
-                    if let Some(session) = self.sessions.get_mut(session) {
-                        session.add_ephemeral(&path);
-                        let peak = &mut self.statistics.peak_ephemeral_bytes;
-                        *peak = session.ephemeral_bytes.max(*peak);
-                    }
+                if let Owner::Session(session) = owner
+                    && let Some(session) = self.sessions.get_mut(session)
+                {
+                    session.add_ephemeral(&path);
+                    let peak = &mut self.statistics.peak_ephemeral_bytes;
+                    *peak = session.ephemeral_bytes.max(*peak);
                 }
                 self.fire(WatchList::Data, &path, EventType::NodeCreated, &acl, zxid);
                 self.fire(WatchList::Children, parent_of(&path), EventType::NodeChildrenChanged, &parent_acl, zxid);
@@ -102,10 +102,10 @@ impl Server {
     /// Deletes a node and fires its watches. Returns `None` if the node does not exist.
     fn delete(&mut self, path: &str, zxid: Zxid) -> Option<()> {
         let deleted = self.tree.delete(path, zxid)?;
-        if let Owner::Session(session) = deleted.owner {
-            if let Some(session) = self.sessions.get_mut(session) {
-                session.remove_ephemeral(path);
-            }
+        if let Owner::Session(session) = deleted.owner
+            && let Some(session) = self.sessions.get_mut(session)
+        {
+            session.remove_ephemeral(path);
         }
         self.fire_deleted(path, &deleted.acl, zxid);
         self.fire(WatchList::Children, parent_of(path), EventType::NodeChildrenChanged, &deleted.parent_acl, zxid);

@@ -83,7 +83,7 @@ impl Mechanism for Exchange {
             (Sasl::ByApplication, 1) => Step::Deferred,
             (Sasl::Slow, 1) => Step::Deferred,
             (Sasl::ByApplication | Sasl::Slow, _) => Step::Done,
-            (Sasl::Aborts, _) if self.random_byte % 3 != 0 => Step::Abort(SaslFailure("not now".to_owned())),
+            (Sasl::Aborts, _) if !self.random_byte.is_multiple_of(3) => Step::Abort(SaslFailure("not now".to_owned())),
             (Sasl::Aborts, _) => Step::SendLast("token".into()),
             (Sasl::Strict, _) => Step::Send("token".into()),
             (Sasl::Fails, _) => Step::Fail(SaslFailure("no ticket".to_owned())),

@@ -197,10 +197,10 @@ impl WatchSet {
     /// Records that the client has read the node of a persistent watch again, at `read_zxid`.
     /// Ignores the read if the watch has had a newer `Resync` error, which needs a read of its own.
     pub(super) fn finish_resync(&mut self, resync: Resync, read_zxid: Zxid, oracle: &Oracle) {
-        if let Some(ActiveWatch { known: KnownState::Persistent(checker), .. }) = self.active.get_mut(&resync.watch) {
-            if checker.resyncs == resync.number {
-                checker.finish_resync(read_zxid, oracle);
-            }
+        if let Some(ActiveWatch { known: KnownState::Persistent(checker), .. }) = self.active.get_mut(&resync.watch)
+            && checker.resyncs == resync.number
+        {
+            checker.finish_resync(read_zxid, oracle);
         }
     }
 

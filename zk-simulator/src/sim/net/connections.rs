@@ -126,10 +126,10 @@ impl Net {
         let process = connection.process;
         // The client closes first. `server_stall.rs` uses this record to detect that a client has
         // given up on its handshake with a stalled server.
-        if connection.to_client.closed.is_none() {
-            if let Some(endpoint) = connection.endpoint {
-                self.last_abandoned.insert(process, endpoint);
-            }
+        if connection.to_client.closed.is_none()
+            && let Some(endpoint) = connection.endpoint
+        {
+            self.last_abandoned.insert(process, endpoint);
         }
         // A fault was blocking this connection, whose state is about to be removed. Record for the
         // checks that the process could not reach a server until now.

@@ -303,7 +303,7 @@ impl Worker<Participants> {
         let Election { path, layouts, .. } = ELECTIONS[election];
         let latch = LeaderLatch::new(&self.client, path).expect("the path is valid").layout(self.choose(&layouts));
         // Every second client uses fast handover, so that both kinds contend with each other.
-        let latch = if self.process_number() % 2 == 0 { latch.fast_handover() } else { latch };
+        let latch = if self.process_number().is_multiple_of(2) { latch.fast_handover() } else { latch };
         let on_suspend = self.choose(&POLICIES);
         let latch = latch.on_suspend(on_suspend).data(format!("P{}", self.process_number()).as_bytes());
         Campaign { election, on_suspend, candidate: latch.campaign(), scope: self.call_scope(&[path]) }

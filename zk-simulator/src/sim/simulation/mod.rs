@@ -95,7 +95,7 @@ impl Simulation {
             options.server.version = Version::V3_4;
         }
         let server_version = options.server.version;
-        let has_lagging_leader = servers > 1 && server_version >= Version::V3_8 && seed % 2 == 0;
+        let has_lagging_leader = servers > 1 && server_version >= Version::V3_8 && seed.is_multiple_of(2);
         options.has_lagging_leader = has_lagging_leader;
         // Servers send a zxid with each watch event only since 3.9.
         let events_have_zxid = server_version >= Version::V3_9;

@@ -37,7 +37,7 @@ impl Simulation {
     /// Draws whether a stall takes the place of the next fault.
     pub(super) fn draw_server_stall_instead(&mut self) -> bool {
         self.run_state.late_writes.get() == LateWrites::Frequent
-            && self.seed % STALLING_RUN_ONCE_IN == 0
+            && self.seed.is_multiple_of(STALLING_RUN_ONCE_IN)
             && self.ensemble.len() > 1
             && !self.rng.once_in(OTHER_FAULT_ONCE_IN)
     }

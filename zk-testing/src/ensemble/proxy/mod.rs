@@ -221,11 +221,11 @@ impl Drop for Listener {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Relaxed);
         // The thread blocks in `accept`. Connecting wakes it, so that it sees `is_stopped`.
-        if TcpStream::connect(self.address).is_ok() {
-            if let Some(thread) = self.thread.take() {
-                // The thread does not panic. If it did, the port would be closed all the same.
-                let _ = thread.join();
-            }
+        if TcpStream::connect(self.address).is_ok()
+            && let Some(thread) = self.thread.take()
+        {
+            // The thread does not panic. If it did, the port would be closed all the same.
+            let _ = thread.join();
         }
     }
 }

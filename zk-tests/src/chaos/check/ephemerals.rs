@@ -86,10 +86,10 @@ impl<'a> Lifetimes<'a> {
                 let latest = alive_until.entry(op.session).or_default();
                 *latest = op.start_time.max(*latest);
             }
-            if let Call::Delete { path } = &op.call {
-                if !op.is_refused() {
-                    deletes.insert(creator_of(path), op);
-                }
+            if let Call::Delete { path } = &op.call
+                && !op.is_refused()
+            {
+                deletes.insert(creator_of(path), op);
             }
         }
         Self { alive_until, ended_at: session_ends(history), deletes }

@@ -84,11 +84,11 @@ fn check_final_versions(history: &History, violations: &mut Vec<Violation>) -> u
 
 /// Checks that a node's `last` revision neither precedes nor contradicts an acknowledged write.
 fn check_no_write_lost(path: &str, last: NodeRevision, acked: &WritesByVersion<'_>, violations: &mut Vec<Violation>) {
-    if let Some((&version, &op)) = acked.last_key_value() {
-        if version > last.version {
-            let what = format!("{path} ends at version {}, but version {version} was acknowledged", last.version);
-            violations.push(Violation::new("lost", what, [op]));
-        }
+    if let Some((&version, &op)) = acked.last_key_value()
+        && version > last.version
+    {
+        let what = format!("{path} ends at version {}, but version {version} was acknowledged", last.version);
+        violations.push(Violation::new("lost", what, [op]));
     }
     let Some(&last_writer) = acked.get(&last.version) else { return };
     if last_writer.id != last.value {

@@ -45,17 +45,17 @@ impl LoadedTree {
         at: Option<Moment>,
         ignores_digest: bool,
     ) -> Result<Self, Failure> {
-        if let ([path], None) = (paths, at) {
-            if is_snapshot(path)? {
-                return Self::of_single_snapshot(path);
-            }
+        if let ([path], None) = (paths, at)
+            && is_snapshot(path)?
+        {
+            return Self::of_single_snapshot(path);
         }
         let files = Files::find(paths)?;
         // Only the logs can translate a time into a zxid.
-        if let Some(time @ Moment::Time(_)) = at {
-            if !files.has_logs() {
-                return Err(Failure::new(Exit::Other, NO_LOGS).about(time));
-            }
+        if let Some(time @ Moment::Time(_)) = at
+            && !files.has_logs()
+        {
+            return Err(Failure::new(Exit::Other, NO_LOGS).about(time));
         }
         let replayed = Replay::from_newest_snapshot(options, &files, at)?.run(|_, _| Ok(()))?;
         let last = replayed.last;

@@ -109,11 +109,11 @@ impl Client<'_> {
     /// Dials if the session wants a new connection, and otherwise advances to its next deadline.
     fn step(&mut self, phase: Phase) {
         while self.session.poll_event().is_some() {}
-        if let Wants::Link { id, server } = self.session.wants() {
-            if self.link != Some(id) {
-                self.link = Some(id);
-                return self.dial(id, &server, phase);
-            }
+        if let Wants::Link { id, server } = self.session.wants()
+            && self.link != Some(id)
+        {
+            self.link = Some(id);
+            return self.dial(id, &server, phase);
         }
         let due = self.session.poll_timeout().expect("the session has a deadline");
         self.now = self.now.max(due);

@@ -129,10 +129,10 @@ impl Actor {
         // one, so that the order of the results is also checked when the connection closes.
         let unsupported = self.process.once_in(12).then(|| self.client.request(UnsupportedRequest).send());
         self.check_reply_order(sent).await;
-        if let Some(unsupported) = unsupported {
-            if let Err(error) = unsupported.await {
-                self.count_error(&error);
-            }
+        if let Some(unsupported) = unsupported
+            && let Err(error) = unsupported.await
+        {
+            self.count_error(&error);
         }
     }
 

@@ -119,7 +119,7 @@ impl Worker<Locks> {
         if lock_path == FIXED_PREFIX_LOCK {
             lock = lock.node_prefix("worker_").expect("the prefix is valid");
         }
-        if self.process_number() % 2 == 0 {
+        if self.process_number().is_multiple_of(2) {
             lock = lock.fast_handover();
         }
         lock
@@ -138,10 +138,11 @@ impl Worker<Locks> {
             let waiters = oracle.children(lock_path).filter(|node| *node != guard.path());
             waiters.min_by_key(|node| oracle.node(node).map(|node| node.czxid)).map(str::to_owned)
         });
-        if let Some(next) = next {
-            if !self.have_faults_ended() && self.once_in(2) {
-                self.delete_as_operator(&next, "deleted the next waiter").await;
-            }
+        if let Some(next) = next
+            && !self.have_faults_ended()
+            && self.once_in(2)
+        {
+            self.delete_as_operator(&next, "deleted the next waiter").await;
         }
         self.call_and_count(&[lock_path], "released", guard.release()).await;
     }

@@ -161,7 +161,7 @@ impl Worker<Holders> {
         let max = spec.max.map_or_else(|| Maximum::Node(LIMIT_NODE.into()), Maximum::Fixed);
         let semaphore = Semaphore::new(&self.client, spec.path, max).expect("the paths are valid").layout(spec.layout);
         // Every second client uses fast handover, so that both kinds contend with each other.
-        let semaphore = if self.process_number() % 2 == 0 { semaphore.fast_handover() } else { semaphore };
+        let semaphore = if self.process_number().is_multiple_of(2) { semaphore.fast_handover() } else { semaphore };
         let stays_in_session = self.once_in(5);
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();

@@ -115,7 +115,7 @@ async fn acknowledge(client: &RecordedClient, delivery: Delivery) {
 /// Enables [`Queue::exact`] for every second client. Such a client writes receipt nodes, to learn
 /// the outcome of a call whose reply was lost. Clients with and without receipts can share a queue.
 fn maybe_with_receipts(client: &RecordedClient, queue: Queue) -> Queue {
-    if client.client_id % 2 == 0 { queue.exact() } else { queue }
+    if client.client_id.is_multiple_of(2) { queue.exact() } else { queue }
 }
 
 /// Returns whether a consumer should stop: the client has ended, or the run is finishing and the
