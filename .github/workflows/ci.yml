@@ -32,7 +32,7 @@ jobs:
       - if: matrix.name == 'lint'
         uses: docker://rhysd/actionlint:1.7.12
       # Pinned, because warnings fail these jobs, and each release of Rust adds lints.
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ matrix.name }}

@@ -25,7 +25,7 @@ jobs:
           - features miri oldest-rust platforms newest released mixed-releases packages dependencies
         include:
           # Lints and instruction counts depend on the compiler.
-          - { stages: instructions bench, rust: 1.95.0 }
+          - { stages: instructions bench, rust: 1.100.1 }
     env:
       RUST: ${{ matrix.rust || 'stable' }}
     runs-on: ubuntu-24.04
