@@ -124,6 +124,7 @@ pub(crate) fn client_writes(iterations: usize) {
 fn client<T>(iterations: usize, window: usize, reply: &[u8], call: impl Fn(&Client) -> ResponseFuture<T>) {
     struct NoopWaker;
 
+    #[expect(clippy::manual_noop_waker, reason = "its clones must cost as much as those of a task")]
     impl Wake for NoopWaker {
         fn wake(self: Arc<Self>) {}
     }

@@ -55,9 +55,8 @@ pub(crate) struct Clients {
     pub(crate) missing: Vec<String>,
 }
 
-/// The workloads that all programs have, except `zookeeper`, which lacks the last.
+/// The workloads that all programs have.
 const BASIC: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch];
-const BASIC_WITHOUT_REWATCH: &[Workload] = BASIC.split_at(BASIC.len() - 1).0;
 /// The workloads that also run with the caller on the main thread.
 const FROM_MAIN: &[Workload] = &[OneByOne, Reads, Writes, Tasks];
 const TLS: &[Workload] = &[TlsReads, TlsLargeReads, TlsLargeWrites];
@@ -134,7 +133,6 @@ fn candidates() -> Vec<Candidate> {
         zookeeper_async.variant("zookeeper-async-ct", "ct").single_threaded(),
         zookeeper_async.variant("zookeeper-async-mt", "mt"),
         zookeeper_async.variant("zookeeper-async-main", "main").only(FROM_MAIN),
-        Candidate::rust("zookeeper", Speed::Medium, BASIC_WITHOUT_REWATCH),
         Candidate::new("c", build_c_client(), Speed::Medium, BASIC),
         Candidate::new("java", build_java("Client", &[]), Speed::Medium, BASIC).and(MANY_NODES),
         curator.variant("curator", "curator-cache"),

@@ -18,7 +18,11 @@ use std::{
     thread,
 };
 
-use rustls::{ServerConfig, ServerConnection, StreamOwned, pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject}};
+use rustls::{
+    ServerConfig, ServerConnection, StreamOwned,
+    crypto::ring,
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
+};
 
 use crate::{
     frames::Frames,
@@ -93,11 +97,13 @@ fn serve(stream: &mut (impl Read + Write), state: &State) -> io::Result<()> {
 }
 
 fn tls_config(certificate: &str, key: &str) -> Result<Arc<ServerConfig>, Box<dyn Error>> {
-    let certificates =
-        CertificateDer::pem_file_iter(certificate)?.collect::<Result<_, _>>()?;
-    let key =
-        PrivateKeyDer::from_pem_file(key)?;
-    Ok(Arc::new(ServerConfig::builder().with_no_client_auth().with_single_cert(certificates, key)?))
+    let certificates = CertificateDer::pem_file_iter(certificate)?.collect::<Result<_, _>>()?;
+    let key = PrivateKeyDer::from_pem_file(key)?;
+    #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
+    let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    Ok(Arc::new(
+        builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_single_cert(certificates, key)?,
+    ))
 }
 
 fn serve_tls(stream: TcpStream, config: Arc<ServerConfig>, state: &State) -> io::Result<()> {

@@ -9,7 +9,11 @@ use std::{
 };
 
 use bench_harness::requests;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, pki_types::{CertificateDer, ServerName, pem::PemObject}};
+use rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned,
+    crypto::ring,
+    pki_types::{CertificateDer, ServerName, pem::PemObject},
+};
 
 const BUFFER_BYTES: usize = 4 << 20;
 const SMALL_BUFFER_BYTES: usize = 64;
@@ -54,7 +58,12 @@ impl Connection<StreamOwned<ClientConnection, TcpStream>> {
         for certificate in CertificateDer::pem_file_iter(path).map_err(io::Error::other)? {
             roots.add(certificate.map_err(io::Error::other)?).map_err(io::Error::other)?;
         }
-        let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        #[allow(deprecated, reason = "nothing here needs post-quantum algorithms")]
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_root_certificates(roots)
+            .with_no_client_auth();
         let name = ServerName::try_from("localhost").map_err(io::Error::other)?;
         let mut tls = ClientConnection::new(Arc::new(config), name).map_err(io::Error::other)?;
         // By default, rustls accepts only 64 KiB at a time, which would split large writes.
