@@ -65,17 +65,26 @@ const PARAMETERS: &str = "client: &Client, lock: &Lock, latch: &LeaderLatch, cac
     io: impl embedding::Io";
 
 struct Compiler {
-    /// The folder with the test's dependencies.
-    folder: PathBuf,
+    /// The folders that may have a dependency of `library`.
+    folders: Vec<PathBuf>,
     library: PathBuf,
 }
 
+/// Lists a folder. A missing one counts as empty.
+fn entries(folder: &Path) -> Vec<PathBuf> {
+    fs::read_dir(folder).into_iter().flatten().map(|entry| entry.unwrap().path()).collect()
+}
+
 impl Compiler {
-    /// Finds the newest build of `zk-blocking` with which an empty form compiles. The folder may
-    /// also have builds of older sources, with fewer features, or by another compiler.
+    /// Finds the newest build of `zk-blocking` with which an empty form compiles. There may
+    /// also be builds of older sources, with fewer features, or by another compiler.
     fn find() -> Self {
-        let folder = env::current_exe().unwrap().parent().unwrap().to_owned();
-        let mut libraries: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+        // Cargo writes each build to `build/PACKAGE/HASH/out`, also that of this test.
+        let test = env::current_exe().unwrap();
+        let root = test.ancestors().nth(4).unwrap();
+        let builds = entries(root).into_iter().flat_map(|package| entries(&package));
+        let folders: Vec<_> = builds.map(|build| build.join("out")).collect();
+        let mut libraries: Vec<_> = folders.iter().flat_map(|folder| entries(folder)).collect();
         libraries.retain(|path| {
             let name = path.file_name().unwrap().to_string_lossy();
             name.starts_with("libzk_blocking-") && name.ends_with(".rlib")
@@ -83,13 +92,13 @@ impl Compiler {
         libraries.sort_by_cached_key(|path| Reverse(path.metadata().unwrap().modified().unwrap()));
         let mut failures = Vec::new();
         for library in libraries {
-            let compiler = Self { folder: folder.clone(), library };
+            let compiler = Self { folders: folders.clone(), library };
             match compiler.check([""]) {
                 Ok(()) => return compiler,
                 Err(errors) => failures.push(errors),
             }
         }
-        panic!("no build of zk-blocking in {} fits:\n{}", folder.display(), failures.join("\n"));
+        panic!("no build of zk-blocking in {} fits:\n{}", root.display(), failures.join("\n"));
     }
 
     /// Compiles a program that has one form on each line after [`PRELUDE`]. Fails with a line for
@@ -102,7 +111,7 @@ impl Compiler {
         let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"))
             .args(["-", "--edition=2024", "--crate-type=lib", "--crate-name=careless_forms", "--emit=metadata"])
             .args(["--error-format=short", "--allow=warnings", "--out-dir", env!("CARGO_TARGET_TMPDIR")])
-            .arg(format!("-Ldependency={}", self.folder.display()))
+            .args(self.folders.iter().map(|folder| format!("-Ldependency={}", folder.display())))
             .arg(format!("--extern=zk_blocking={}", self.library.display()))
             .stdin(Stdio::piped())
             .stderr(Stdio::piped())
