@@ -5,6 +5,8 @@ use crate::prelude::*;
 
 const PROMPT: &str = "/> ";
 const CTRL_C: &str = "\x03";
+#[cfg(unix)]
+const BRACKETED_PASTE_OFF: &str = "\x1b[?2004l";
 
 #[test]
 fn all_lines_run_in_one_session() {
@@ -135,6 +137,47 @@ fn resizing_the_terminal_during_a_command_blocks_nothing() {
     shell.wait_for(PROMPT);
     shell.exit();
     assert!(server.children("/lock").unwrap_or_default().is_empty());
+}
+
+#[cfg(unix)]
+#[test]
+fn a_fatal_signal_at_the_prompt_restores_the_terminal() {
+    if without_terminal() {
+        return;
+    }
+    let (_server, zk) = in_memory();
+    let pid_file = temp_file("prompt-pid", b"");
+    // Unlike an interactive bash, `sh` does not repair the terminal.
+    let script = format!(
+        r#"modes=$(stty -g); sh -c 'echo $$ >{pid_file}; exec zk shell'; [ "$(stty -g)" = "$modes" ] && echo restored"#
+    );
+    let script = temp_file("prompt-signal.sh", script.as_bytes());
+    for signal in ["TERM", "HUP"] {
+        let mut shell = TerminalShell::start(&zk, &format!("sh {script}"));
+        shell.wait_for(PROMPT);
+
+        send_signal(fs::read_to_string(&pid_file).unwrap().trim(), signal);
+
+        shell.wait_for(BRACKETED_PASTE_OFF);
+        shell.wait_for("restored");
+    }
+}
+
+#[test]
+fn redirected_output_gets_only_the_results() {
+    if without_terminal() {
+        return;
+    }
+    let (_server, zk) = in_memory();
+    let output = temp_file("shell-output", b"");
+    let mut shell = TerminalShell::start(&zk, &format!("zk shell >{output}"));
+    shell.wait_for(PROMPT);
+
+    shell.press("create /a\r");
+    shell.wait_for("create /a");
+    shell.exit();
+
+    assert_eq!(fs::read_to_string(output).unwrap(), "/a\n");
 }
 
 fn with_nodes_to_complete() -> (TestServer, Zk) {

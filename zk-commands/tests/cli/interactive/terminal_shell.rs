@@ -19,7 +19,7 @@ impl TerminalShell {
         shell
     }
 
-    fn start(zk: &Zk, line: &str) -> Self {
+    pub(super) fn start(zk: &Zk, line: &str) -> Self {
         let mut command = terminal_command(line);
         // Build an `sh` command only to copy its environment: `PATH`, `ZK_SERVERS` and `HOME`.
         command.envs(zk.external_command("sh").get_envs().filter_map(|(name, value)| Some((name, value?))));
