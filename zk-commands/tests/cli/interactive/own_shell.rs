@@ -180,6 +180,41 @@ fn redirected_output_gets_only_the_results() {
     assert_eq!(fs::read_to_string(output).unwrap(), "/a\n");
 }
 
+#[test]
+fn piped_results_end_their_line_before_the_next_prompt() {
+    if without_terminal() {
+        return;
+    }
+    let (_server, zk) = in_memory();
+    zk.ok("create /a stored");
+    let output = temp_file("shell-tee", b"");
+    let mut shell = TerminalShell::start(&zk, &format!("sh -c 'zk shell | tee {output}'"));
+    shell.wait_for(PROMPT);
+
+    shell.press("get /a\r");
+    shell.wait_for("stored");
+    shell.wait_for(PROMPT);
+    shell.exit();
+
+    let log = fs::read_to_string(output).unwrap();
+    assert!(log.split_once("stored\n").is_some_and(|(_, rest)| rest.contains(PROMPT)), "{log:?}");
+}
+
+#[test]
+fn an_interactive_shell_fails_when_its_pipe_is_closed() {
+    if without_terminal() {
+        return;
+    }
+    let (_server, zk) = in_memory();
+    let script = br#"{ read -r _; zk shell; echo "exit code $?" >&2; } | { exec <&-; echo closed; }"#;
+    let mut shell = TerminalShell::start(&zk, &format!("sh {}", temp_file("closed-pipe.sh", script)));
+    shell.wait_for("closed");
+
+    shell.press("\rpwd\r");
+
+    shell.wait_for("exit code 1");
+}
+
 fn with_nodes_to_complete() -> (TestServer, Zk) {
     let (server, zk) = in_memory();
     for line in ["create /app", "create /apple", "create /app/10.0.0.1:9092", "create /b"] {
