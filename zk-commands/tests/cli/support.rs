@@ -345,7 +345,13 @@ pub(crate) struct Exited {
 
 #[cfg(unix)]
 pub(crate) fn send_signal(process: impl fmt::Display, name: &str) {
-    assert!(Command::new("sh").args(["-c", &format!("kill -{name} {process}")]).status().unwrap().success());
+    assert!(try_send_signal(process, name));
+}
+
+/// Returns whether the signal was sent.
+#[cfg(unix)]
+pub(crate) fn try_send_signal(process: impl fmt::Display, name: &str) -> bool {
+    Command::new("sh").args(["-c", &format!("kill -{name} {process}")]).status().unwrap().success()
 }
 
 fn next_line(from: &mut impl BufRead) -> String {

@@ -54,7 +54,8 @@ impl Job {
 impl Drop for Job {
     fn drop(&mut self) {
         if is_running(&self.worker) {
-            send_signal(&self.worker, "KILL");
+            // A worker that is the command itself dies with `zk`, and may be gone by now.
+            try_send_signal(&self.worker, "KILL");
         }
     }
 }
