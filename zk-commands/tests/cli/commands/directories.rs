@@ -174,14 +174,14 @@ fn an_upload_resolves_links_at_any_depth_and_below_other_links() {
 }
 
 /// Compares processor times, which depend little on the machine's load. Both trees have the same
-/// number of directories. In the one that is four times as deep, paths are four times as long. If
-/// each directory costs a visit of all its ancestors, it takes 16 times as long instead.
+/// number of directories. In the one that is eight times as deep, paths are eight times as long. If
+/// each directory costs a visit of all its ancestors, that part takes 64 times as long instead.
 #[test]
 #[cfg(target_os = "linux")]
 fn the_cost_of_a_directory_in_an_upload_is_linear_in_its_depth() {
     const DIRECTORIES: usize = 800;
     let (_server, zk) = in_memory();
-    let [shallow, deep] = [DIRECTORIES / 4, DIRECTORIES].map(|depth| {
+    let [shallow, deep] = [DIRECTORIES / 8, DIRECTORIES].map(|depth| {
         let folder = empty_folder(&format!("depth-{depth}"));
         for branch in 0..DIRECTORIES / depth {
             let mut directory = folder.join(branch.to_string());
@@ -192,11 +192,14 @@ fn the_cost_of_a_directory_in_an_upload_is_linear_in_its_depth() {
         }
         let script = format!("LC_ALL=C TIMEFORMAT='%U %S'; time zk upload -n {} /t >/dev/null", folder.display());
 
-        let outcome = zk.run_in_bash(&script);
+        let times = [(); 3].map(|()| {
+            let outcome = zk.run_in_bash(&script);
+            assert_eq!(outcome.code, Some(0), "{outcome}");
+            outcome.stderr.split_whitespace().map(|seconds| seconds.parse::<f64>().unwrap()).sum::<f64>()
+        });
 
         fs::remove_dir_all(folder).unwrap();
-        assert_eq!(outcome.code, Some(0), "{outcome}");
-        outcome.stderr.split_whitespace().map(|seconds| seconds.parse::<f64>().unwrap()).sum::<f64>()
+        times.into_iter().fold(f64::INFINITY, f64::min)
     });
     assert!(deep < 8.0 * shallow, "{shallow} s, and {deep} s");
 }
