@@ -34,6 +34,27 @@ fn set_in_creates_missing_nodes_as_the_handle_does() {
 }
 
 #[test]
+fn set_in_creates_a_parent_again_that_is_deleted_right_before_the_commit() {
+    run(async |env| {
+        env.client.create("/a", "").await.unwrap();
+        let first_parent = env.czxid("/a");
+        let number = AtomicNumber::new(&env.client, "/a/n").unwrap();
+        let mut deleter = Some(env.other_client.clone());
+        // The commit checks that the parent exists, and then sends its `multi`.
+        env.set_fault_filter(move |_, request| {
+            let client = deleter.take_if(|_| request.op == OpCode::Exists)?;
+            drop(client.delete("/a").send());
+            None
+        });
+
+        commit(&env, async |nodes| number.set_in(nodes, 12)).await.unwrap();
+
+        assert_eq!(number.get().await, Ok(12));
+        assert_ne!(env.czxid("/a"), first_parent);
+    });
+}
+
+#[test]
 fn get_in_alone_creates_nothing() {
     run(async |env| {
         let number = AtomicNumber::new(&env.client, "/a/b/n").unwrap();

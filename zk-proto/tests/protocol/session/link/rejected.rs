@@ -9,6 +9,8 @@
 //!
 //! Counts of 100 or more handshakes in these tests are arbitrary, but enough to reach step 2.
 
+use std::cell::Cell;
+
 use zk_proto::session::LossCause;
 
 use crate::session::support::*;
@@ -54,6 +56,21 @@ fn one_server_that_is_not_behind_keeps_the_session() {
         let Outcome { end, .. } = close_each_handshake(&mut pair, 300, srvr_response);
         assert_eq!(end, None);
     }
+}
+
+/// Each server is behind at some time, as in a rolling restore, but never all of them in a row.
+#[test]
+fn a_server_that_is_not_behind_outdates_the_earlier_answers() {
+    let answers = Cell::new(0);
+    let srvr_response = |_: &str| {
+        answers.update(|count| count + 1);
+        Some(if answers.get() % 3 == 0 { "Zxid: 0x100\nMode: leader\n" } else { BEHIND })
+    };
+
+    let Outcome { end, probes } = close_each_handshake(&mut ahead_of_servers("a,b,c"), 300, srvr_response);
+
+    assert_eq!(end, None);
+    assert!(probes > 6, "{probes}");
 }
 
 /// A new session's last zxid is 0, so no server can be behind it, not even one that reports

@@ -62,6 +62,21 @@ fn an_oversized_node_stops_bundling_for_smaller_declared_sizes() {
     assert_eq!(abbreviate(&pair.take_requests()), ["(gh)"]);
 }
 
+/// The session discards such a reply, so it knows only the average size of the results.
+#[test]
+fn a_reply_above_the_frame_limit_counts_as_a_node_of_average_size() {
+    // The limit applies to each read, so the reply to two may have 1,000 bytes.
+    let mut pair = supporting_bundles_with(|config| config.limits.receive_frame_bytes = 500);
+    submit_reads(&mut pair, "ab");
+    let sent = pair.take_request();
+
+    answer_bundle(&mut pair, &sent, &[Ok(&[0; 500]), Ok(&[0; 700])]);
+
+    // The reply also has three headers of 9 bytes: one for each result, and one at the end.
+    assert_eq!(pair.session().metrics().oversized_node_bytes, (500 + 700 + 3 * 9) / 2);
+    assert_eq!(abbreviate(&pair.take_requests()), ["a", "b"]);
+}
+
 #[test]
 fn a_bundle_does_not_exceed_the_maximum_frame_size() {
     let mut pair = supporting_bundles_with(|config| config.limits.send_frame_bytes = 60);
