@@ -376,6 +376,7 @@ pub(crate) fn without_openssl() -> bool {
 
 /// Returns whether the calling test must be skipped because `unshare` cannot run with these
 /// arguments.
+#[cfg(target_os = "linux")]
 pub(crate) fn without_namespaces(arguments: &[&str]) -> bool {
     let is_allowed = succeeds(Command::new("unshare").args(arguments));
     if !is_allowed {

@@ -22,6 +22,7 @@ mod slow_loops;
 mod storage;
 mod tls;
 mod tower_balance;
+#[cfg_attr(not(unix), expect(dead_code, reason = "the tests in `embedding` and `secrets` need Unix"))]
 mod virtual_server;
 
 #[cfg(not(feature = "foreign"))]
