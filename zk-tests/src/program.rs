@@ -16,7 +16,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the path of an example that was built with the same profile as this test or example.
 pub fn example_path(name: &str) -> PathBuf {
-    env::current_exe().unwrap().parent().unwrap().with_file_name("examples").join(name)
+    // Cargo puts a test somewhere below the profile's folder, at a depth that it does not promise.
+    let program = env::current_exe().unwrap();
+    let examples = program.ancestors().map(|folder| folder.join("examples")).find(|folder| folder.is_dir());
+    examples.expect("the examples were built").join(name)
 }
 
 /// A running example. Dropping it kills the process.
