@@ -100,7 +100,7 @@ fn delaying_proxy(keeper: &Keeper, next_delay: NextDelay) -> Proxy {
     let proxy = Proxy::start_with(keeper.address(), move |client, mut server| {
         let mut replies = server.try_clone()?;
         let mut to_client = client.try_clone()?;
-        let replying = thread::spawn(move || io::copy(&mut replies, &mut to_client));
+        thread::spawn(move || io::copy(&mut replies, &mut to_client));
         loop {
             let frame = read_frame(client)?;
             // The opcode follows the length and the xid.
@@ -112,8 +112,9 @@ fn delaying_proxy(keeper: &Keeper, next_delay: NextDelay) -> Proxy {
             client.shutdown(Shutdown::Both)?;
             _ = delay.recv();
             server.write_all(&frame)?;
-            // Keeps the connection until Keeper has replied.
-            return replying.join().unwrap().map(drop);
+            // Keeps the connection, because Keeper may drop the requests of a closed one. The
+            // thread above may have ended already, at the reply to an earlier request.
+            return io::copy(&mut server, &mut io::sink()).map(drop);
         }
     });
     proxy.unwrap()
