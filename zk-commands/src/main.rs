@@ -37,6 +37,10 @@ fn main() -> ExitCode {
     if let Some(code) = child::parent_death::launch_if_asked() {
         return code;
     }
+    #[cfg(unix)]
+    if let Some(code) = platform::run_watchdog_if_asked() {
+        return code;
+    }
     let Cli { options, command } = match args::parse(std::env::args_os().collect()) {
         Ok(line) => line,
         Err(error) => return note::print_parse_error(&error),

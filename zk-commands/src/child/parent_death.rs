@@ -1,5 +1,5 @@
-//! Lets Linux kill a command when `zk` dies, as by SIGKILL, so that it does not run beside the next
-//! holder of its lock.
+//! Lets Linux kill a command when `zk` dies, as by SIGKILL. Unlike the watchdog, this misses the
+//! command's descendants, but works even if the watchdog is killed too.
 //!
 //! A process must ask for that itself, and only unsafe code can run between `fork` and `exec`. So
 //! `zk` starts itself as a *launcher*, which asks and then becomes the command.
@@ -8,28 +8,22 @@ use std::{
     env,
     ffi::{OsStr, OsString},
     os::unix::process::{CommandExt, parent_id},
-    path::Path,
     process::{self, Command, ExitCode},
 };
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 use super::start_failure;
-use crate::failure::Exit;
+use crate::{failure::Exit, platform};
 
 /// The launcher's `argv[0]`. Its arguments are the id of `zk`, the value of `--json`, and the
 /// command.
 const LAUNCHER: &str = "zk: starting the command";
 
-/// Names the running program, even after an upgrade has replaced its file.
-const OWN_PROGRAM: &str = "/proc/self/exe";
-
 /// Returns a command that runs `program`, and dies with the thread that spawns it.
 pub(super) fn command(program: &OsStr, json: bool) -> Command {
-    if !Path::new(OWN_PROGRAM).exists() {
-        return Command::new(program);
-    }
-    let mut launcher = Command::new(OWN_PROGRAM);
+    let Some(own_program) = platform::own_program_in_procfs() else { return Command::new(program) };
+    let mut launcher = Command::new(own_program);
     launcher.arg0(LAUNCHER).arg(process::id().to_string()).arg(json.to_string()).arg(program);
     launcher
 }

@@ -1,14 +1,18 @@
 //! Lists the processes of a Unix system: from Linux's `/proc`, or else with `ps`, as on macOS.
 
 use std::{
+    collections::BTreeSet,
     fs,
     hash::{DefaultHasher, Hash, Hasher},
     os::unix::process::CommandExt,
-    path::Path,
+    path::{Path, PathBuf},
     process::Command,
 };
 
 use rustix::process::{Pid, Signal, kill_process};
+
+/// Limits the search for processes to suspend. One that `zk` may not signal can keep starting more.
+const MAX_SUSPEND_ROUNDS: usize = 8;
 
 /// A process id and its start time, because ids are reused.
 pub(super) type Identity = (i32, u64);
@@ -69,6 +73,13 @@ impl Process {
         (self.id, self.started)
     }
 
+    /// Returns whether the process was started with `entry` (`NAME=value`) in its environment. Only
+    /// `/proc` tells that, and not for the processes of other users.
+    pub(super) fn has_in_environment(&self, entry: &str) -> bool {
+        let environment = fs::read(format!("/proc/{}/environ", self.id)).unwrap_or_default();
+        environment.split(|byte| *byte == 0).any(|found| found == entry.as_bytes())
+    }
+
     pub(super) fn send(&self, signal: Signal) {
         // Errors are ignored, because the caller checks afterwards whether the process has ended.
         if let Some(id) = Pid::from_raw(self.id) {
@@ -79,6 +90,11 @@ impl Process {
 
 pub(super) fn has_procfs() -> bool {
     Path::new("/proc/self/stat").exists()
+}
+
+/// Returns a path that names the running program even after an upgrade has replaced its file.
+pub(crate) fn own_program_in_procfs() -> Option<PathBuf> {
+    has_procfs().then(|| "/proc/self/exe".into())
 }
 
 /// Returns all processes, or none if they cannot be listed.
@@ -105,6 +121,39 @@ fn from_ps(program: &str) -> Option<Vec<Process>> {
     // `COLUMNS` would truncate the lines. In the group of `zk`, Ctrl-C would end `ps`.
     let output = ps.env_remove("COLUMNS").process_group(0).output().ok().filter(|output| output.status.success())?;
     Some(String::from_utf8_lossy(&output.stdout).lines().filter_map(Process::parse_ps_line).collect())
+}
+
+/// Returns the processes that match `is_root`, followed by all their descendants.
+pub(super) fn with_descendants(all: Vec<Process>, is_root: impl Fn(&Process) -> bool) -> Vec<Process> {
+    let (mut found, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(is_root);
+    loop {
+        let parents: BTreeSet<_> = found.iter().map(|process| process.id).collect();
+        let children: Vec<_>;
+        (children, others) = others.into_iter().partition(|process| parents.contains(&process.parent));
+        if children.is_empty() {
+            return found;
+        }
+        found.extend(children);
+    }
+}
+
+/// Suspends the processes that `find` returns, until it returns no new ones. None of them can then
+/// start another. Returns them in the order in which they were found.
+pub(super) fn suspend(mut find: impl FnMut() -> Vec<Process>) -> Vec<Process> {
+    let mut suspended = Vec::new();
+    let mut seen = BTreeSet::new();
+    for _ in 0..MAX_SUSPEND_ROUNDS {
+        let mut new = find();
+        new.retain(|process| seen.insert(process.identity()));
+        if new.is_empty() {
+            break;
+        }
+        for process in &new {
+            process.send(Signal::STOP);
+        }
+        suspended.extend(new);
+    }
+    suspended
 }
 
 #[cfg(test)]

@@ -190,14 +190,14 @@ fn at_a_terminal_a_command_with_redirected_stdin_stays_in_the_foreground() {
 
 /// Whether `ps` works where `/proc` is hidden. It does on macOS.
 #[derive(Clone, Copy)]
-enum Ps {
+pub(super) enum Ps {
     Works,
     Fails,
 }
 
 /// Returns a command line that runs `zk` in a mount namespace without `/proc`, or `None` if this
 /// system does not allow that.
-fn without_procfs(zk: &Zk, name: &str, ps: Ps, line: &str) -> Option<String> {
+pub(super) fn without_procfs(zk: &Zk, name: &str, ps: Ps, line: &str) -> Option<String> {
     let hide = "mount -t tmpfs none /proc";
     if without_namespaces(&["-rm", "sh", "-c", hide]) || without_terminal() || skip::without_program("ps") {
         return None;
@@ -208,8 +208,11 @@ fn without_procfs(zk: &Zk, name: &str, ps: Ps, line: &str) -> Option<String> {
     };
     let folder = temp_folder(&format!("{name}-bin"));
     let folder = folder.display();
+    // On macOS, a program can find its own file. On Linux, it needs this link.
+    let link = r#"mkdir /proc/self && ln -s "$1" /proc/self/exe"#;
     let script = format!(
-        "cat >{folder}/ps <<'END'\n#!/bin/sh\n{ps}\nEND\nchmod +x {folder}/ps\n{hide} && PATH={folder}:$PATH exec \"$@\"\n"
+        "cat >{folder}/ps <<'END'\n#!/bin/sh\n{ps}\nEND\nchmod +x {folder}/ps\n\
+         {hide} && {link} && PATH={folder}:$PATH exec \"$@\"\n"
     );
     let script = temp_file(&format!("{name}-setup"), script.as_bytes());
     Some(format!("unshare -rm sh {script} {} -s {} {line}", crate::zk_binary(), zk.servers()))

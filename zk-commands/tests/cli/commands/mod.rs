@@ -16,6 +16,7 @@ mod events;
 pub(crate) mod foreign_exports;
 #[cfg(unix)]
 mod initial_event;
+mod killed_zk;
 #[cfg(unix)]
 mod lock_and_elect;
 #[cfg(unix)]
