@@ -16,6 +16,7 @@ mod failure;
 mod help;
 mod input;
 mod interrupt;
+mod last_line;
 mod note;
 mod options;
 mod output;

@@ -18,7 +18,10 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use serde_json::Value;
 use zk_proto::{Chroot, internal::hide_options, path};
 
-use crate::text::{escape, shorten_message, shorten_word};
+use crate::{
+    last_line,
+    text::{escape, shorten_message, shorten_word},
+};
 
 /// How many notes may wait for standard error. Further ones are dropped.
 const QUEUE_LEN: usize = 1024;
@@ -63,6 +66,7 @@ pub(crate) fn warn_once(text: impl fmt::Display) {
 }
 
 fn print(line: String) {
+    last_line::end_earlier_line_before_note();
     _ = io::stderr().write_all(line.as_bytes());
 }
 
@@ -88,7 +92,7 @@ impl Drop for BackgroundNotes {
 pub(crate) fn note_json(value: &Value) {
     let encoded = value.to_string();
     let text = if io::stderr().is_terminal() { escape::json(&encoded) } else { encoded.into() };
-    _ = writeln!(io::stderr(), "{text}");
+    print(format!("{text}\n"));
 }
 
 /// Turns a help request into an error unless one of `words` is exactly `-h`, `--help` or `help`.

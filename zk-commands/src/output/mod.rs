@@ -7,58 +7,19 @@ pub(crate) mod change;
 pub(crate) mod json;
 
 use std::{
-    cell::Cell,
     fmt,
     io::{self, BufWriter, IsTerminal, Stdout, Write},
 };
 
 use serde_json::Value;
 
-use crate::{failure::Failure, note::note, options::Options, platform, text::escape};
-
-thread_local! {
-    // Not a field of `Output`, because it must last from one command of `zk shell` to the next.
-    static LAST_LINE: Cell<LastLine> = const { Cell::new(LastLine::Ended) };
-}
-
-/// Whether the output so far ends with a newline.
-///
-/// Node data is written to files and pipes without an added newline, so that a script with a single
-/// `get` prints the exact bytes. The newline is added only if a later command prints too.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum LastLine {
-    Ended,
-    /// The current command has printed data without a line end.
-    Open,
-    /// An earlier command of `zk shell` has printed data without a line end.
-    LeftOpenByEarlierCommand,
-}
-
-/// Makes the next output begin on its own line. `zk shell` calls this after each command.
-pub(crate) fn end_command() {
-    if LAST_LINE.get() == LastLine::Open {
-        LAST_LINE.set(LastLine::LeftOpenByEarlierCommand);
-    }
-}
-
-/// Ends the line that an earlier command has left open. Must precede all output to a file or pipe.
-/// Assumes that the coming write ends its line; a write that does not must set `Open` afterwards.
-/// On a terminal, node data never leaves a line open.
-pub(crate) fn begin_write() -> io::Result<()> {
-    match LAST_LINE.replace(LastLine::Ended) {
-        LastLine::LeftOpenByEarlierCommand => io::stdout().write_all(b"\n"),
-        LastLine::Ended | LastLine::Open => Ok(()),
-    }
-}
-
-/// Ends an open line of node data, if a note on standard error would otherwise continue it, as
-/// under `2>&1`. The data must have been flushed.
-pub(crate) fn end_line_before_note() {
-    if LAST_LINE.get() != LastLine::Ended && platform::are_outputs_joined() {
-        LAST_LINE.set(LastLine::Ended);
-        _ = io::stdout().write_all(b"\n");
-    }
-}
+use crate::{
+    failure::Failure,
+    last_line::{self, begin_write, end_line_before_note},
+    note::note,
+    options::Options,
+    text::escape,
+};
 
 /// Standard output, as text or JSON.
 pub(crate) struct Output {
@@ -115,7 +76,7 @@ impl Output {
         if !self.is_terminal {
             begin_write()?;
             if !data.ends_with(b"\n") {
-                LAST_LINE.set(LastLine::Open);
+                last_line::leave_open();
             }
             return Ok(self.stdout.write_all(data)?);
         }

@@ -84,6 +84,15 @@ fn the_help_command_prints_the_same_as_the_help_option() {
     zk.run("help deleteall").fails(exit::USAGE, &["zk rm -r"]);
 }
 
+#[test]
+fn the_shell_has_help_for_its_own_commands() {
+    let (_server, zk) = in_memory();
+    for command in ["cd", "pwd", "help", "exit", "quit"] {
+        let help = zk.run_with_stdin("shell", format!("help {command}")).ok();
+        assert!(help.contains("cd [PATH]") && help.contains("exit, quit"), "{command}: {help}");
+    }
+}
+
 fn read_cli_docs() -> String {
     fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/cli.md")).unwrap()
 }

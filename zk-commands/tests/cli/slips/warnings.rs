@@ -24,6 +24,22 @@ fn in_joined_outputs_a_warning_follows_the_result_on_a_line_of_its_own() {
     assert!(matches!(lines[..], ["data", warning, "data"] if warning.starts_with("zk: warning: ")), "{joined}");
 }
 
+#[cfg(unix)]
+#[test]
+fn in_joined_outputs_an_error_follows_an_earlier_result_on_a_line_of_its_own() {
+    let (_server, zk) = in_memory();
+    zk.ok("create /value data");
+    for line in ["get /none", "bogus", "cd /none"] {
+        let script = format!("printf 'get /value\n{line}\n' | zk shell 2>&1 || true");
+
+        let joined = without_slow_connect_notes(&zk.run_in_bash(&script).ok());
+
+        assert!(matches!(Vec::from_iter(joined.lines())[..], ["data", error] if error.starts_with("zk: ")), "{joined}");
+    }
+    // With separate outputs, the data stays exact.
+    assert_eq!(zk.run_with_stdin("shell", "get /value\nget /none\n").stdout, b"data");
+}
+
 #[test]
 fn lock_show_warns_if_no_output_may_not_mean_a_free_lock() {
     on_each_server("show-others", |zk| {
