@@ -34,10 +34,6 @@ use std::process::ExitCode;
 use crate::args::Cli;
 
 fn main() -> ExitCode {
-    #[cfg(target_os = "linux")]
-    if let Some(code) = child::parent_death::launch_if_asked() {
-        return code;
-    }
     #[cfg(unix)]
     if let Some(code) = platform::run_watchdog_if_asked() {
         return code;

@@ -5,8 +5,8 @@ use std::{
     fs,
     hash::{DefaultHasher, Hash, Hasher},
     os::unix::process::CommandExt,
-    path::{Path, PathBuf},
-    process::Command,
+    path::Path,
+    process::{self, Command},
 };
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -92,11 +92,6 @@ pub(super) fn has_procfs() -> bool {
     Path::new("/proc/self/stat").exists()
 }
 
-/// Returns a path that names the running program even after an upgrade has replaced its file.
-pub(crate) fn own_program_in_procfs() -> Option<PathBuf> {
-    has_procfs().then(|| "/proc/self/exe".into())
-}
-
 /// Returns all processes, or none if they cannot be listed.
 pub(super) fn all() -> Vec<Process> {
     if has_procfs() {
@@ -108,6 +103,11 @@ pub(super) fn all() -> Vec<Process> {
 
 /// Returns all processes, or none if the system has no `/proc` of Linux.
 pub(super) fn from_procfs() -> Vec<Process> {
+    // After `unshare --pid` alone, `/proc` has the ids of another namespace. Signals to them would
+    // hit unrelated processes.
+    if !fs::read_link("/proc/self").is_ok_and(|id| id == Path::new(&process::id().to_string())) {
+        return Vec::new();
+    }
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
     let stats = numbered.filter_map(|entry| fs::read(entry.path().join("stat")).ok());

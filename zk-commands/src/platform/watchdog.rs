@@ -7,6 +7,9 @@
 //!
 //! The orphans that `zk` had adopted get another parent when it dies. So the watchdog finds them by
 //! the command's process group, and on Linux also by the marker.
+//!
+//! Linux's parent-death signal would not do: it kills only the command, whose children can then no
+//! longer be told from daemons.
 
 use std::{
     env,
@@ -17,13 +20,14 @@ use std::{
     thread,
 };
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 
 use super::processes::{self, Process};
 
-/// The watchdog's `argv[0]`. It has no arguments, so a search for the lock's path finds only `zk`.
-const NAME: &str = "zk: watchdog";
+/// The watchdog's whole command line. It lacks "zk" and the lock's path, so that `pkill -f` with
+/// either does not match it.
+const NAME: &str = "ZooKeeper watchdog";
 
 /// A running watchdog. Dropping it ends the watchdog, and leaves the command's processes alone.
 pub(crate) struct Watchdog(Child);
@@ -32,7 +36,8 @@ impl Watchdog {
     /// Starts a watchdog for a command that will have `variable` set to `value`. Returns `None` if
     /// the system does not allow that.
     pub(crate) fn start(variable: &str, value: &str) -> Option<Self> {
-        let program = processes::own_program_in_procfs().or_else(|| env::current_exe().ok())?;
+        // This link names the running program even after an upgrade has replaced its file.
+        let program = if processes::has_procfs() { "/proc/self/exe".into() } else { env::current_exe().ok()? };
         let mut command = Command::new(program);
         command.arg0(NAME).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // The watchdog must survive a kill of the group of `zk`, and the watchdog of an outer `zk`.
@@ -70,32 +75,39 @@ pub(crate) fn run_watchdog_if_asked() -> Option<ExitCode> {
     if env::args_os().next()? != NAME {
         return None;
     }
-    // `kill $(pidof zk)` reaches the watchdog too, while `zk` only forwards these signals.
+    // `zk` survives these signals, and a supervisor may send them to all processes of a service.
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2] {
         _ = signal_hook::flag::register(signal, Arc::default());
     }
     let input = io::read_to_string(io::stdin()).unwrap_or_default();
     if let [marker, command] = input.split('\0').collect::<Vec<_>>()[..] {
         // The id is missing if `zk` has died while it started the command.
-        kill_processes(marker, command.parse().ok());
+        kill_processes(marker, command.parse().ok().and_then(Pid::from_raw));
     }
     Some(ExitCode::SUCCESS)
 }
 
-fn kill_processes(marker: &str, command: Option<i32>) {
+fn kill_processes(marker: &str, command: Option<Pid>) {
     let find = || {
         let all = processes::all();
         let own = all.iter().find(|process| process.id == process::id().cast_signed());
         let own_session = own.and_then(|own| own.session);
         let belongs_to_command = |process: &Process| {
-            let is_in_group = command.is_some_and(|id| process.id == id || process.group == id);
+            let leaders = [Some(process.id), Some(process.group), process.session];
+            let is_led_by_command = command.is_some_and(|id| leaders.contains(&Some(id.as_raw_pid())));
             let is_daemon = process.session != own_session;
-            is_in_group || (!is_daemon && process.has_in_environment(marker))
+            is_led_by_command || (!is_daemon && process.has_in_environment(marker))
         };
         processes::with_descendants(all, belongs_to_command)
     };
+    let found = processes::suspend(find);
     // Children first: while its parent is suspended, a process keeps its id even if it has ended.
-    for process in processes::suspend(find).iter().rev() {
+    for process in found.iter().rev() {
         process.send(Signal::KILL);
+    }
+    // The processes may not be listable.
+    if let Some(command) = command.filter(|_| found.is_empty()) {
+        _ = kill_process_group(command, Signal::KILL);
+        _ = kill_process(command, Signal::KILL);
     }
 }

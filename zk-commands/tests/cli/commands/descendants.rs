@@ -64,6 +64,18 @@ fn workers_have_ended_when_zk_reports_the_loss() {
 }
 
 #[test]
+fn at_a_terminal_the_workers_of_a_command_in_its_own_session_have_ended_too() {
+    if without_terminal() {
+        return;
+    }
+    let (_server, zk) = in_memory();
+    for start in ["WORKER", "(WORKER &)"] {
+        let line = format!("lock /a --grace 200ms -- setsid -w sh {}", write_job_script("job-setsid", start));
+        assert_lock_loss_ends_worker(&zk, start_on_terminal(&zk, &line));
+    }
+}
+
+#[test]
 fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
     let (_server, zk) = in_memory();
     // On SIGTERM, the script exits at once, but its worker needs 0.3 s to print "saved". The final
@@ -239,6 +251,26 @@ fn without_procfs_an_orphan_in_the_commands_own_group_is_ended() {
     without_terminal.args(["-w", "sh", "-c", &line]);
 
     assert_lock_loss_ends_worker(&zk, Running::of(without_terminal));
+}
+
+#[test]
+fn the_procfs_of_another_pid_namespace_is_not_used() {
+    let unshare = ["-rpf", "--kill-child", "setsid", "sh", "-c"];
+    if without_namespaces(&[&unshare[..], &["true"]].concat()) {
+        return;
+    }
+    let (_server, zk) = in_memory();
+    let worker = r#"sh -c 'trap "" TERM; echo $$ $ZK_NODE; sleep 20; echo survived' &"#;
+    // `cat` keeps the namespace alive for as long as the worker runs.
+    let line = format!("zk lock /a --grace 200ms -- sh {} | cat; true", write_job_script("job-foreign", worker));
+    let mut command = zk.external_command("unshare");
+    command.args(unshare).arg(line);
+    let mut running = Running::of(command);
+    let (_, node) = read_worker_pid_and_lock_node(&mut running);
+
+    zk.ok(&format!("rm {node}"));
+
+    assert_eq!(std::io::read_to_string(running.stdout.take().unwrap()).unwrap(), "");
 }
 
 /// Types Ctrl-C once the worker runs, and waits for the exit. Returns the worker's process id, and

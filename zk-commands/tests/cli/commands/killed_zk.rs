@@ -19,6 +19,10 @@ fn script(name: &str, start: &str) -> String {
     format!("sh {}", write_job_script(name, &format!("trap '' HUP; echo $PPID; {start}")))
 }
 
+fn is_asleep(process: &str) -> bool {
+    fs::read_to_string(format!("/proc/{process}/stat")).unwrap().contains(") S ")
+}
+
 impl Job {
     fn of(mut running: Running) -> Self {
         let mut next_id = || {
@@ -27,13 +31,15 @@ impl Job {
         };
         let zk = next_id();
         let worker = next_id();
+        // Until then, `zk` may not have told its watchdog about the command.
+        wait_until("zk waits for the command", || is_asleep(&zk));
         Self { running, zk, worker }
     }
 
     fn watchdog(&self) -> Option<String> {
         let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.zk)).unwrap();
         let is_watchdog =
-            |id: &&str| fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| line == b"zk: watchdog\0");
+            |id: &&str| fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| line == b"ZooKeeper watchdog\0");
         children.split_whitespace().find(is_watchdog).map(String::from)
     }
 
@@ -68,7 +74,8 @@ fn start_without_terminal(zk: &Zk, line: &str) -> Running {
 fn workers_die_with_zk() {
     let (_server, zk) = in_memory();
     // `env -i` removes the variables of `zk`, and `timeout` starts another process group.
-    let starts = ["WORKER", "(WORKER &)", "env -i WORKER", "timeout 60 WORKER", "timeout 60 env -i WORKER"];
+    let starts =
+        ["WORKER", "(env -i WORKER &)", "(timeout 60 WORKER &)", "env -i timeout 60 WORKER", "setsid -w WORKER"];
     for (index, start) in starts.into_iter().enumerate() {
         for command in ["lock", "elect"] {
             println!("{command}: {start}");
@@ -84,7 +91,7 @@ fn at_a_terminal_workers_die_with_zk_but_the_other_processes_of_its_group_do_not
         return;
     }
     let (_server, zk) = in_memory();
-    for (index, start) in ["WORKER", "(WORKER &)"].into_iter().enumerate() {
+    for (index, start) in ["env -i WORKER", "(WORKER &)", "setsid -w WORKER"].into_iter().enumerate() {
         let lock = format!("{} -s {} lock /{index} -- {}", crate::zk_binary(), zk.servers(), script("tty", start));
         let caller = temp_file("caller", format!("{lock} 2>&1; read line; echo the caller runs").as_bytes());
         let mut job = Job::of(Running::of(terminal_command(&format!("sh {caller}"))));
@@ -124,7 +131,7 @@ fn a_signal_to_all_processes_of_zk_does_not_end_the_watchdog() {
     let (_server, zk) = in_memory();
     let job = Job::of(start_without_terminal(&zk, &format!("zk lock /a -- {}", script("signals", "WORKER"))));
     let watchdog = job.watchdog().unwrap();
-    wait_until("the watchdog waits", || fs::read_to_string(format!("/proc/{watchdog}/stat")).unwrap().contains(") S "));
+    wait_until("the watchdog waits", || is_asleep(&watchdog));
 
     for signal in ["HUP", "INT", "QUIT", "TERM", "USR1", "USR2"] {
         send_signal(&watchdog, signal);
@@ -177,6 +184,10 @@ fn without_procfs_workers_die_with_zk() {
     };
     let Some(orphan) = line("/a", "(WORKER &)") else { return };
     Job::of(start_without_terminal(&zk, &orphan)).assert_worker_dies_with_zk();
+
+    let unlisted =
+        without_procfs(&zk, "killed-unlisted", Ps::Fails, &format!("lock /c -- {}", script("unlisted", "WORKER")));
+    Job::of(start_without_terminal(&zk, &unlisted.unwrap())).assert_worker_dies_with_zk();
 
     let child = line("/b", "WORKER").unwrap();
     let caller = temp_file("caller-ps", format!("{child}; read line").as_bytes());

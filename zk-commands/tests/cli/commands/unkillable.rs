@@ -54,7 +54,7 @@ impl Job {
 impl Drop for Job {
     fn drop(&mut self) {
         if is_running(&self.worker) {
-            // A worker that is the command itself dies with `zk`, and may be gone by now.
+            // The worker may end at any moment.
             try_send_signal(&self.worker, "KILL");
         }
     }
