@@ -25,9 +25,9 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
 
 use super::processes::{self, Process};
 
-/// The watchdog's whole command line. It lacks "zk" and the lock's path, so that `pkill -f` with
-/// either does not match it.
-const NAME: &str = "ZooKeeper watchdog";
+/// The watchdog's whole command line. It lacks "zk", "zookeeper" and the lock's path, so that
+/// `pkill -f` and `pgrep -f` with these do not match it.
+const NAME: &str = "command watchdog";
 
 /// A running watchdog. Dropping it ends the watchdog, and leaves the command's processes alone.
 pub(crate) struct Watchdog(Child);

@@ -261,16 +261,19 @@ fn the_procfs_of_another_pid_namespace_is_not_used() {
     }
     let (_server, zk) = in_memory();
     let worker = r#"sh -c 'trap "" TERM; echo $$ $ZK_NODE; sleep 20; echo survived' &"#;
-    // `cat` keeps the namespace alive for as long as the worker runs.
-    let line = format!("zk lock /a --grace 200ms -- sh {} | cat; true", write_job_script("job-foreign", worker));
-    let mut command = zk.external_command("unshare");
-    command.args(unshare).arg(line);
-    let mut running = Running::of(command);
-    let (_, node) = read_worker_pid_and_lock_node(&mut running);
+    let lock = format!("zk lock /a --grace 200ms -- sh {}", write_job_script("job-foreign", worker));
+    // `cat` keeps the namespace alive for as long as the worker runs. `exec` makes `zk` PID 1.
+    for (line, code) in [(format!("{lock} | cat; true"), 0), (format!("exec {lock}"), exit::LOCK_LOST)] {
+        let mut command = zk.external_command("unshare");
+        command.args(unshare).arg(line);
+        let mut running = Running::of(command);
+        let (_, node) = read_worker_pid_and_lock_node(&mut running);
 
-    zk.ok(&format!("rm {node}"));
+        zk.ok(&format!("rm {node}"));
 
-    assert_eq!(std::io::read_to_string(running.stdout.take().unwrap()).unwrap(), "");
+        assert_eq!(std::io::read_to_string(running.stdout.take().unwrap()).unwrap(), "");
+        assert_eq!(running.child.wait().unwrap().code(), Some(code));
+    }
 }
 
 /// Types Ctrl-C once the worker runs, and waits for the exit. Returns the worker's process id, and

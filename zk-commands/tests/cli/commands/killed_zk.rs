@@ -39,7 +39,7 @@ impl Job {
     fn watchdog(&self) -> Option<String> {
         let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.zk)).unwrap();
         let is_watchdog =
-            |id: &&str| fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| line == b"ZooKeeper watchdog\0");
+            |id: &&str| fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| line == b"command watchdog\0");
         children.split_whitespace().find(is_watchdog).map(String::from)
     }
 

@@ -330,6 +330,16 @@ fn the_command_does_not_outlive_zk() {
 }
 
 #[test]
+fn a_command_that_cannot_start_is_reported_without_the_server() {
+    let (_server, zk) = in_memory();
+
+    let outcome = zk.run("lock /a -- no-such-program");
+
+    assert!(!outcome.stderr.contains("server"), "{outcome}");
+    outcome.fails(exit::NOT_FOUND, &["no-such-program"]);
+}
+
+#[test]
 fn a_wait_for_leadership_that_ends_in_an_outage_is_a_failure_of_zk() {
     let (server, zk) = in_memory();
     let mut leader = start_script(&zk, "elect /a", "echo leading; exec cat");
