@@ -349,6 +349,7 @@ async fn a_close_on_keeper_succeeds_unless_the_connection_was_lost_before() -> T
         let owner = cluster.connect().await?;
         let cut_off = cluster.connect().await?;
         owner.create("/own", b"").ephemeral().await?;
+        cut_off.create("/left", b"").ephemeral().await?;
 
         idle.close().await?;
         owner.close().await?;

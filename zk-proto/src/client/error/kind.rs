@@ -293,11 +293,12 @@ pub enum ErrorKind {
     /// continues.
     #[error("events may have been missed: read the nodes again; the watch continues")]
     Resync,
-    /// [`close`](crate::client::Client::close) has given up writes, or no server has confirmed the
-    /// end of the session. The client is closed nevertheless.
+    /// [`close`](crate::client::Client::close) leaves a write, a queue's item or an ephemeral node
+    /// behind. The client is closed nevertheless.
     #[error("{}", close_message(*abandoned_writes, *is_confirmed))]
     CloseIncomplete {
-        /// How many writes were given up. Those that were sent may have been applied.
+        /// How many writes were given up, including those that would have put an item back. Those
+        /// that were sent may have been applied.
         abandoned_writes: u64,
         /// Whether the session is known to be over. Otherwise its ephemeral nodes may stay until it
         /// expires.

@@ -21,8 +21,8 @@ impl RecipeCounts {
     }
 }
 
-/// Stands for a write that a recipe owes, but has not queued. If a closing client ends while this
-/// exists, the write counts as abandoned.
+/// Stands for a write that a recipe owes, but has not queued. A closing client waits longer for its
+/// background tasks while this exists. If it ends nevertheless, the write counts as abandoned.
 #[derive(Debug)]
 pub(crate) struct UnsentWrite {
     _counter: Arc<()>,
@@ -43,11 +43,11 @@ impl Client {
         change(&mut self.session_ref.shared.lock().recipes.counts.idle_leaders);
     }
 
-    /// Counts a write that a recipe cannot make, because the program has asked to close or has
-    /// dropped its handle. Does nothing once the client has ended, and has counted what was left.
+    /// Counts a write that a recipe has given up. Does nothing once the client has closed, and has
+    /// counted what was left.
     pub(crate) fn count_abandoned_write(&self) {
         let mut state = self.session_ref.shared.lock();
-        if state.permanent_end().is_none() {
+        if state.permanent_end().is_none() || !state.session.is_close_requested() {
             state.session.count_abandoned_writes(1);
         }
     }

@@ -171,7 +171,7 @@ fn a_caller_that_gives_up_does_not_block_the_others() {
                 let mut given_up = pin!(client.get_data("/nobody").watch().into_future());
                 _ = poll_once(given_up.as_mut());
                 drop(client.get_data("/nobody").send());
-                drop(client.get_data("/nobody").send().outliving_drop(true));
+                drop(client.get_data("/nobody").send().if_dropped(crate::client::IfDropped::Continue, &client));
                 assert_eq!(wait(client.get_data(path)).unwrap().0, path);
             });
         });

@@ -11,7 +11,12 @@
 
 use std::sync::Arc;
 
-use crate::{acl::DefaultAcl, client::Client, path::CONFIG_NODE, request::Op};
+use crate::{
+    acl::DefaultAcl,
+    client::{Client, IfDropped},
+    path::CONFIG_NODE,
+    request::Op,
+};
 
 /// The maximum size of a transaction in a server's log: half of what the followers of 3.4 accept.
 const MAX_TRANSACTION_BYTES: usize = 512 << 10;
@@ -77,7 +82,7 @@ impl WriteBudget {
             padding_count
         });
         for _ in 0..padding_count {
-            drop(self.client.multi().check(CONFIG_NODE, None).enqueue().outliving_drop(true));
+            drop(self.client.multi().check(CONFIG_NODE, None).enqueue().if_dropped(IfDropped::Continue, &self.client));
         }
     }
 }

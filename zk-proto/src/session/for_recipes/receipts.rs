@@ -13,8 +13,7 @@
 //! the program does not poll its futures. The session tries only once: the recipe's delete still
 //! follows, and handles all failures.
 //!
-//! `Queue::take` needs its receipt until the caller has the item, so the session leaves that
-//! receipt alone. The take calls `delete_receipt_early` later.
+//! A take's background task sees each reply at once, and calls `delete_receipt_early` itself.
 //!
 //! A resent put or take keeps its receipt too, so that the first copy of the write fails if it
 //! arrives late.

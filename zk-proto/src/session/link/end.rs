@@ -23,6 +23,7 @@ impl<T, W: Clone> Session<T, W> {
         if matches!(end, End::Expired | End::Rejected) {
             self.stats.expired += 1;
         }
+        self.note_if_left_empty();
         self.clear_session_state();
         self.set_state(State::Ended(end));
     }

@@ -71,7 +71,7 @@ fn a_disconnect_ends_the_grace_period() {
 
     // The driver has not run between the read and the disconnect, so the read was never sent.
     assert_eq!(read.result(), Err(ErrorKind::Ended { end: End::Closed, sent: Sent::No }.into()));
-    assert_eq!(closed.result(), Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
+    assert_eq!(closed.result(), Ok(()));
     assert_eq!(server.driver.wants(), Wants::Nothing(End::Closed));
 }
 

@@ -57,11 +57,21 @@ fn closing_a_client_that_has_ended_succeeds() {
     let (mut server, expired) = ScriptedServer::connected_with(Builder::from_config(config()).on_expiry(OnExpiry::End));
     server.expire();
     assert_eq!(expect_ready(expired.close()), Ok(()));
+}
 
+#[test]
+fn a_client_without_nodes_or_writes_closes_in_an_outage() {
     run(async |env| {
-        env.while_disconnected(async { env.client.close().await }).await.unwrap_err();
+        env.client.create("/gone", b"").ephemeral().await.unwrap();
+        env.client.delete("/gone").await.unwrap();
+        let _cache = NodeCache::new(&env.client, "/").unwrap();
 
-        assert_eq!(env.client.close().await, Ok(()));
+        let closed = env.while_disconnected(async {
+            env.client.create("/unsent", b"").ephemeral().timeout(SECOND).await.unwrap_err();
+            env.client.close().await
+        });
+
+        assert_eq!(closed.await, Ok(()));
     });
 }
 
@@ -79,12 +89,13 @@ fn closing_between_two_sessions_succeeds() {
 #[test]
 fn concurrent_closes_get_the_same_result() {
     let (mut server, client) = ScriptedServer::connected();
+    let _unanswered = server.start(client.create("/alive", b"").ephemeral().into_future());
     let closes = [(); 2].map(|()| server.start(client.close()));
 
     server.disconnect();
     server.advance(TIMEOUT);
 
     for mut close in closes {
-        assert_eq!(close.result(), Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
+        assert_eq!(close.result(), Err(ErrorKind::CloseIncomplete { abandoned_writes: 1, is_confirmed: false }.into()));
     }
 }

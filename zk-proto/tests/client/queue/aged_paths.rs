@@ -213,8 +213,8 @@ async fn simple_queue_with_one_item(env: &TestEnv, left: i32) -> Queue {
 #[test]
 fn only_a_take_of_the_last_number_rewrites_the_queues_node() {
     let cases = [
-        (1, &[OpCode::GetAcl, OpCode::GetData, OpCode::Delete][..], 1),
-        (0, &[OpCode::GetData, OpCode::GetAcl, OpCode::GetData, OpCode::Multi], 2),
+        (1, &[OpCode::GetAcl, OpCode::GetData, OpCode::GetData, OpCode::Delete][..], 1),
+        (0, &[OpCode::GetData, OpCode::GetAcl, OpCode::GetData, OpCode::GetData, OpCode::Multi], 2),
     ];
     for (left, after_listing, version) in cases {
         run(async |env| {

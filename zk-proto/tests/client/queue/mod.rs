@@ -6,6 +6,7 @@ mod aged_paths;
 mod busy_queues;
 mod cached_lists;
 mod claim_requests;
+mod closing;
 #[cfg(feature = "test-hooks")]
 mod counted_jobs;
 #[cfg(feature = "test-hooks")]

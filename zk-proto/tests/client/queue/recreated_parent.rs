@@ -35,14 +35,14 @@ async fn take_beside_a_paused_consumer(env: &TestEnv, is_exact: bool) -> [Bytes;
 }
 
 #[test]
-fn an_item_is_taken_twice_and_another_lost_when_the_container_is_recreated() {
+fn a_paused_consumer_returns_the_item_that_it_deletes_in_a_recreated_container() {
     for is_exact in [false, true] {
         run(async |env| {
             put_as_curator(&env, "first").await;
             // This comes too late, because the container exists.
             ensure_path(&env.client, "/q", None).await.unwrap();
 
-            assert_eq!(take_beside_a_paused_consumer(&env, is_exact).await, ["first", "first"]);
+            assert_eq!(take_beside_a_paused_consumer(&env, is_exact).await, ["first", "second"]);
             assert!(env.children("/q").is_empty());
         });
     }

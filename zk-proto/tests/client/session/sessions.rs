@@ -119,7 +119,7 @@ fn a_session_that_is_being_closed_is_not_renewed() {
     server.disconnect();
     server.run_until_idle();
 
-    assert_eq!(closed.result(), Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
+    assert_eq!(closed.result(), Ok(()));
     assert!(matches!(server.driver.wants(), Wants::Nothing(_)));
 }
 

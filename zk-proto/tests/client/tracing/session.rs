@@ -107,6 +107,7 @@ fn a_close_that_a_server_has_confirmed_is_logged_as_closed() {
 #[test]
 fn a_close_that_no_server_has_confirmed_is_not_logged_as_closed() {
     assert_end_is_logged_as(UNCONFIRMED_CLOSE, async |env| {
+        env.client.create("/alive", b"").ephemeral().await.unwrap();
         env.cut_network();
         let incomplete = ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false };
         assert_eq!(env.client.close().await, Err(incomplete.into()));

@@ -49,7 +49,7 @@ impl Item {
     /// The id and the [path](Self::path) together identify the item permanently. A worker that must
     /// not do the same work twice can store both. The id alone is not enough, because items that
     /// were put [together](crate::recipes::WorkQueue::put_all) have the same id. An item gets a new
-    /// id when it is [put back](crate::recipes::Queue::exact) or
+    /// id when it is [put back](crate::recipes::Queue::take) or
     /// [requeued](crate::recipes::Delivery::requeue_at_tail).
     pub fn id(&self) -> Zxid {
         self.created
@@ -132,9 +132,7 @@ impl Taken {
         }
     }
 
-    /// Returns whether this client knows that it has taken the item. With a
-    /// [recreated parent](crate::recipes::QueueLayout#parent-nodes), another consumer may have
-    /// taken the same item.
+    /// Returns whether this client knows that it has taken the item.
     pub fn is_certain(&self) -> bool {
         matches!(self, Self::Item(_))
     }

@@ -10,7 +10,7 @@
 //! Five modules support writes:
 //!
 //! * A [`receipt`] proves that a transaction was applied.
-//! * [`put_back`] undoes a cancelled take.
+//! * [`put_back`] restores an item that no take has returned.
 //! * [`sequence`] skips sequence numbers that are in use.
 //! * A [`fence`] protects entries whose names repeat.
 //! * [`acl`] chooses the ACL of an item that is moved or put back.

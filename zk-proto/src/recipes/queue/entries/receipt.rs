@@ -9,15 +9,11 @@
 //!
 //! A [`Receipt`] value is a guard that deletes the node in the background.
 
-use super::put_back::{DeletedEntry, PutBack};
 use crate::{
     SessionId,
     client::{Client, Error},
     recipes::support::{
-        cleanup::{child, remove_in_background},
-        late_nodes::RepeatIfRecreated,
-        lost_write::LateWriteTracker,
-        node_to_delete::NodeToDelete,
+        cleanup::child, late_nodes::RepeatIfRecreated, lost_write::LateWriteTracker, node_to_delete::NodeToDelete,
         session::exists_after_sync,
     },
     record::Acl,
@@ -29,9 +25,6 @@ pub(crate) enum OnDrop {
     /// Nothing: the receipt was not created, or was deleted with its session.
     Nothing,
     Delete,
-    /// For a cancelled take. If the receipt exists, the take has deleted an item that no consumer
-    /// got. The item is recreated, and the receipt deleted.
-    PutBack(DeletedEntry),
 }
 
 /// What to do after a resend of the transaction has failed.
@@ -105,25 +98,12 @@ impl Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        let client = &self.client;
-        let session = self.session;
-        match std::mem::replace(&mut self.on_drop, OnDrop::Nothing) {
-            OnDrop::Nothing => {}
-            OnDrop::Delete => {
-                let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
-                // Once the receipt is deleted, a late copy could succeed. So if a stall is
-                // suspected, the delete waits until no copy can arrive. A transaction that is still
-                // in flight may yet stall and create the receipt later; the delete is then
-                // repeated.
-                let removal = RepeatIfRecreated::new(receipt, self.tracker);
-                self.tracker.remove_after_longest_stall(client, session, removal);
-            }
-            OnDrop::PutBack(entry) => {
-                // Do not wait, because no consumer can get the item until it is put back. If a late
-                // copy creates the receipt afterwards, `put_back` runs again.
-                let put_back = PutBack { receipt: std::mem::take(&mut self.path), entry };
-                remove_in_background(client, session, RepeatIfRecreated::new(put_back, self.tracker));
-            }
-        }
+        let OnDrop::Delete = self.on_drop else { return };
+        let receipt = NodeToDelete::AtPath { path: std::mem::take(&mut self.path) };
+        // Once the receipt is deleted, a late copy could succeed. So if a stall is suspected, the
+        // delete waits until no copy can arrive. A transaction that is still in flight may yet stall
+        // and create the receipt later; the delete is then repeated.
+        let removal = RepeatIfRecreated::new(receipt, self.tracker);
+        self.tracker.remove_after_longest_stall(&self.client, self.session, removal);
     }
 }
