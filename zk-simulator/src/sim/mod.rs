@@ -43,6 +43,7 @@
 //! | every client is connected soon after the last fault | `back` |
 //! | a client leaves a silent server after two thirds of the session timeout | `silence` |
 //! | a client that ends in an orderly way closes its session | `close` |
+//! | if `close` succeeds, no item and no sent write is lost | `closes` |
 //! | no reply and no transaction is larger than a real server can handle | `budget` |
 //! | [load](Load) alone loses no guard or connection; every call ends | `progress`, `liveness` |
 //! | under load, a server buffers at most 3 s worth of replies per connection | `held replies` |
@@ -152,9 +153,9 @@ pub use mixed::Mixed;
 pub use names::expected;
 pub use oracle::{Change, Deed, Life, NodeState, Oracle};
 pub use recipes::{
-    Barriers, ChildrenCaching, Deletions, Elections, Groups, Holders, IdempotentWrites, KeptNodes, Load, Locks, Maps,
-    MultiLocks, NodeCaching, Numbers, Partitions, Publishing, Queues, RwLocks, Semaphores, Services, Sizes, TimeLeases,
-    TreeCaching, Values, WorkQueues,
+    Barriers, ChildrenCaching, Closes, Deletions, Elections, Groups, Holders, IdempotentWrites, KeptNodes, Load, Locks,
+    Maps, MultiLocks, NodeCaching, Numbers, Partitions, Publishing, Queues, RwLocks, Semaphores, Services, Sizes,
+    TimeLeases, TreeCaching, Values, WorkQueues,
 };
 pub use report::{Coverage, Failure, Report, Violation};
 pub use shrink::shrink;

@@ -74,6 +74,11 @@ impl RefusalLog {
         self.since(scope.since).any(|refused| refused.code == code && scope.covers(refused))
     }
 
+    /// As `has_refused`, with any error.
+    pub(crate) fn has_refused_any(&self, scope: &CallScope) -> bool {
+        self.since(scope.since).any(|refused| scope.covers(refused))
+    }
+
     /// Returns whether a call has got `NoAuth` for an `exists` of a child of `parent`.
     pub(crate) fn has_denied_exists_below(&self, scope: &CallScope, parent: &str) -> bool {
         self.since(scope.since)

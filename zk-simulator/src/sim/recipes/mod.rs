@@ -82,7 +82,7 @@ pub use kept::{Groups, KeptNodes, Services};
 pub use load::Load;
 pub use numbers::Numbers;
 pub use partitions::Partitions;
-pub use queues::{Queues, WorkQueues};
+pub use queues::{Closes, Queues, WorkQueues};
 pub use releases::Publishing;
 pub use sizes::Sizes;
 pub use time_leases::TimeLeases;
@@ -94,6 +94,7 @@ use super::Workload;
 pub(super) const ALL: &[&dyn Workload] = &[
     &Barriers,
     &ChildrenCaching,
+    &Closes,
     &Deletions,
     &Elections,
     &Groups,

@@ -1,7 +1,7 @@
-//! Code that the two queue workloads share: it puts and takes items, and cancels calls at random.
+//! Code that the queue workloads share: it puts and takes items, and cancels calls at random.
 //!
 //! In `plain`, a take deletes the item's node. In `work`, a take only reserves the item, and the
-//! consumer acknowledges it later.
+//! consumer acknowledges it later. `closes` checks what a closing client leaves behind.
 //!
 //! Each item has unique data, such as `<3-17>` for an item of process 3. So the committed history
 //! shows how often it was put, and which session deleted it.
@@ -26,6 +26,7 @@ macro_rules! map_queue {
     };
 }
 
+mod closes;
 mod plain;
 mod work;
 
@@ -48,6 +49,7 @@ use super::task::{Attempt, ClientEnded, Pause, Task};
 use crate::sim::futures::{cancel_after_polls, inspect_polls, until_phase};
 use crate::sim::{Phase, Violation, report::ensure};
 
+pub use closes::Closes;
 pub use plain::Queues;
 pub use work::WorkQueues;
 
