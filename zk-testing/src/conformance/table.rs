@@ -56,6 +56,7 @@ define_scenarios! {
     chroot: Core {
         the_connect_string_sets_the_chroot,
         clients_of_one_session_can_have_different_chroots needs [NewerReadOps],
+        an_ephemeral_chroot_is_listed_without_its_siblings needs [NewerReadOps],
         a_missing_chroot_can_only_be_created_from_above,
         the_chroot_itself_can_be_watched needs [PersistentWatches],
         sequential_nodes_are_numbered_below_the_chroot,

@@ -41,6 +41,17 @@ pub async fn clients_of_one_session_can_have_different_chroots(context: TestCont
     assert!(matches!(client.chroot("app").unwrap_err().kind(), ErrorKind::Invalid(_)));
 }
 
+pub async fn an_ephemeral_chroot_is_listed_without_its_siblings(context: TestContext) {
+    let client = context.client().await;
+    for path in ["/app", "/apple"] {
+        client.create(path, b"").ephemeral().await.unwrap();
+    }
+
+    assert_eq!(client.chroot("/app").unwrap().get_ephemerals("/").await.unwrap(), ["/"]);
+    assert_eq!(client.chroot("/app").unwrap().get_ephemerals("/a").await.unwrap(), [""; 0]);
+    assert_eq!(client.chroot("/ap").unwrap().get_ephemerals("/").await.unwrap(), [""; 0]);
+}
+
 /// A missing chroot must be created top-down: creating `/node` fails until the chroot `/app`
 /// exists. The chrooted client can create it with `create("/")`, which the server receives as a
 /// create of `/app`.
