@@ -109,6 +109,9 @@ pub enum ErrorKind {
     /// The transaction that ends a session lists all its ephemeral paths. Above the limit, servers
     /// could neither replicate it nor restart (ZOOKEEPER-4306). Use more sessions, or raise
     /// `send_frame_bytes` together with the servers' `jute.maxbuffer`.
+    ///
+    /// The session's own deletes make room at once. After this error, it can take a session timeout
+    /// to notice those of other clients.
     #[error("the session's ephemeral paths would exceed the limit of {limit} bytes; the request was not sent")]
     TooManyEphemerals {
         /// Nearly twice [`Limits::send_frame_bytes`](crate::Limits::send_frame_bytes).

@@ -3,6 +3,10 @@
 //! The session's own count is an upper bound. It includes nodes that other clients have deleted,
 //! and creates that were lost. So a request that seems not to fit waits at the front of the send
 //! queue, while the session asks the server for its nodes. Only then is it refused.
+//!
+//! That list is large, and recipes retry a refused create. So a *recount* that has found the session
+//! full is reused for a session timeout. One that has made room is not: other clients may delete
+//! the nodes as fast as the session creates them.
 
 use alloc::vec::Vec;
 
@@ -92,11 +96,11 @@ impl<T, W: Clone> Session<T, W> {
             return;
         }
         let room = self.ephemeral_room();
-        // The list is large. A write with a receipt only waits, so an older count will do for it.
         let is_count_recent = self.ephemerals.recounted_at().is_some_and(|at| self.now < at + self.timeout());
         let is_refused = |entry: &&Entry<T>| {
-            let may_wait = entry.write_kind.has_receipt() && is_count_recent;
-            !room.fits(entry) && (may_wait || self.ephemerals.is_recounted_for(entry.id))
+            // A write with a receipt only waits, so any recent count will do for it.
+            let may_reuse = entry.write_kind.has_receipt() || self.ephemerals.was_full_at_recount();
+            !room.fits(entry) && ((may_reuse && is_count_recent) || self.ephemerals.is_recounted_for(entry.id))
         };
         let refused = self.send_queue.iter().take_while(is_refused);
         let refused: Vec<_> = refused.map(|entry| (entry.id, entry.write_kind.has_receipt())).collect();
@@ -106,6 +110,7 @@ impl<T, W: Clone> Session<T, W> {
             let error = if has_receipt {
                 RequestError::Server(ErrorCode::ThrottledOp)
             } else {
+                self.ephemerals.note_full();
                 RequestError::TooManyEphemerals { limit: self.ephemeral_limit() }
             };
             self.fail_queued(id, error);

@@ -20,6 +20,11 @@ fn with_small_frames(builder: Builder) -> Builder {
     builder.limits(limits)
 }
 
+fn session_timeout(env: &TestEnv) -> Duration {
+    let State::Connected { timeout, .. } = env.client.state() else { panic!("the client is not connected") };
+    timeout
+}
+
 async fn fill(env: &TestEnv) {
     for number in 0..FITTING_NODES {
         env.client.create(&path(number), b"").ephemeral().await.unwrap();
@@ -48,14 +53,46 @@ fn a_full_session_refuses_locks_but_not_persistent_nodes() {
 }
 
 #[test]
-fn nodes_that_another_client_has_deleted_make_room() {
+fn a_session_whose_nodes_another_client_keeps_deleting_is_never_refused() {
+    run_with(with_small_frames, async |env| {
+        for _ in 0..3 {
+            fill(&env).await;
+            for number in 0..FITTING_NODES {
+                env.other_client.delete(&path(number)).await.unwrap();
+            }
+        }
+
+        assert_eq!(env.sent_count(OpCode::GetEphemerals), 2);
+    });
+}
+
+#[test]
+fn after_a_refusal_own_deletes_make_room_at_once_and_those_of_others_within_a_session_timeout() {
+    run_with(with_small_frames, async |env| {
+        let create = async |number| env.client.create(&path(number), b"").ephemeral().await.map(drop);
+        fill(&env).await;
+        assert_eq!(create(100).await, Err(FULL.into()));
+
+        env.client.delete(&path(0)).await.unwrap();
+        env.other_client.delete(&path(1)).await.unwrap();
+
+        assert_eq!((create(100).await, create(101).await), (Ok(()), Err(FULL.into())));
+        env.client.sleep(session_timeout(&env)).await.unwrap();
+        assert_eq!(create(101).await, Ok(()));
+    });
+}
+
+#[test]
+fn refused_kept_nodes_cause_one_recount_for_each_session_timeout() {
     run_with(with_small_frames, async |env| {
         fill(&env).await;
-        assert_eq!(env.client.create(&path(100), b"").ephemeral().await, Err(FULL.into()));
 
-        env.other_client.delete(&path(0)).await.unwrap();
+        let kept: Vec<_> = (100..150).map(|number| KeptNode::new(&env.client, &path(number)).unwrap().keep()).collect();
+        env.client.sleep(5 * session_timeout(&env)).await.unwrap();
 
-        env.client.create(&path(100), b"").ephemeral().await.unwrap();
+        assert!(kept.iter().all(|kept| kept.state() == KeptState::Failed(FULL.into())));
+        let recounts = env.sent_count(OpCode::GetEphemerals);
+        assert!((2..=5).contains(&recounts), "{recounts}");
     });
 }
 
