@@ -21,3 +21,5 @@ mod repeated_calls;
 mod request_timeout;
 mod requests;
 mod withheld_events;
+#[cfg(feature = "test-hooks")]
+mod zero_durations;
