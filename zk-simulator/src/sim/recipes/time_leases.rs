@@ -196,8 +196,7 @@ impl Worker<Holders> {
         let _hang_guard = self.detect_hang(format!("to obtain or give up {path}"));
         match self.random_below(6) {
             0 => {
-                self.forget_assumed_lease(path);
-                let Some(was_ours) = self.call_or_check_error(&[path], lease.give_up()).await else { return };
+                let Some(was_ours) = self.give_up_lease(lease, path).await else { return };
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
             1 => {
@@ -217,13 +216,22 @@ impl Worker<Holders> {
         while !self.has_client_ended() {
             if self.obtain(lease, path, clock).await {
                 self.count("obtained at rest");
-                self.forget_assumed_lease(path);
-                self.call_or_check_error(&[path], lease.give_up()).await;
+                self.give_up_lease(lease, path).await;
                 return;
             }
             if let Err(ClientEnded) = self.sleep(Duration::from_secs(1)).await {
                 return;
             }
+        }
+    }
+
+    /// Returns whether the lease was this process's, or `None` if the call has failed.
+    async fn give_up_lease(&self, lease: &TimeLease, path: &'static str) -> Option<bool> {
+        self.forget_assumed_lease(path);
+        let scope = self.call_scope(&[path]);
+        match lease.give_up().await {
+            Err(error) if self.is_due_to_cut_off(&error) => None,
+            result => self.ok_or_check_error(&scope, result),
         }
     }
 

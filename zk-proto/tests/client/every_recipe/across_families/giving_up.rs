@@ -1,60 +1,118 @@
 //! Calls that give something up return in an outage, and the client finishes them later.
+//!
+//! [`hold_everything`] lists all such calls, except a double barrier's `leave`.
 
-use std::{fmt::Debug, time::Duration};
+use std::{
+    pin::Pin,
+    time::{Duration, SystemTime},
+};
 
-use tokio::time::{sleep, timeout};
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 use zk_proto::{
     client::{Builder, Client, Error, ErrorKind},
-    recipes::*,
+    recipes::{
+        discovery::{Discovery, ServiceInstance, ServiceType},
+        *,
+    },
     session::{Sent, State},
 };
 use zk_testing::tokio::Cluster;
 
 const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3_600);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The results of the calls in [`give_up_all`].
-struct Results {
-    releases: [Result<(), Error>; 6],
-    removals: [Result<(), Error>; 4],
-    settlements: [Result<(), Error>; 3],
+/// A call that has not begun.
+struct GivingUp {
+    name: &'static str,
+    call: Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>,
+    result_in_outage: Result<(), Error>,
+}
+
+/// Each row has the result in an outage, a handle, and the call that gives it up.
+macro_rules! calls {
+    ($($result:expr, $handle:ident = $new:expr => $call:expr;)*) => {
+        vec![$({
+            let $handle = $new;
+            let call = Box::pin(async move { $call.await.map(drop) });
+            GivingUp { name: stringify!($call), call, result_in_outage: $result.map_err(Error::from) }
+        }),*]
+    };
+}
+
+async fn hold_everything(client: &Client) -> Result<Vec<GivingUp>, Error> {
+    const OK: Result<(), ErrorKind> = Ok(());
+    const LOST: Result<(), ErrorKind> = Err(ErrorKind::Lost);
+    const TIMED_OUT: Result<(), ErrorKind> = Err(ErrorKind::TimedOut { sent: Sent::Perhaps });
+
+    let queue = WorkQueue::new(client, "/queue")?;
+    let deliver = async || {
+        queue.put(b"item").await?;
+        queue.take().await
+    };
+    let keep = async |path, mode| KeptNode::new(client, path)?.mode(mode).keep().await;
+    let group = Group::new(client, "/group")?;
+    let discovery = Discovery::new(client, "/services")?;
+    let register = async |id, kind| discovery.register(&ServiceInstance::new("db", id).service_type(kind))?.await;
+    let share = Partitioner::new(client, "/partitions", ["0"])?.join("me")?;
+    let time_lease = TimeLease::new(client, "/time-lease", "me", || SystemTime::UNIX_EPOCH)?;
+    time_lease.obtain_now(HOUR).await?;
+
+    let calls = calls! {
+        OK, guard = Lock::new(client, "/lock")?.acquire().await? => guard.release();
+        OK, reader = RwLock::new(client, "/read")?.read().await? => reader.release();
+        OK, writer = RwLock::new(client, "/write")?.write().await? => writer.release();
+        TIMED_OUT, writer = RwLock::new(client, "/downgrade")?.write().await? => writer.downgrade();
+        OK, guards = MultiLock::new(client, ["/one", "/two"])?.acquire().await? => guards.release();
+        OK, lease = Semaphore::new(client, "/semaphore", 1)?.acquire().await? => lease.release();
+        TIMED_OUT, lease = time_lease => lease.give_up();
+        OK, partition = share.next().await? => partition.release();
+        TIMED_OUT, share = share => share.leave();
+
+        OK, delivery = deliver().await? => delivery.nack();
+        OK, delivery = deliver().await? => delivery.nack_after(HOUR);
+        LOST, delivery = deliver().await? => delivery.ack();
+        LOST, delivery = deliver().await? => delivery.ack_with(async |_| Ok(()));
+        LOST, delivery = deliver().await? => delivery.requeue_at_tail();
+        LOST, delivery = deliver().await? => delivery.divert();
+
+        TIMED_OUT, ephemeral = keep("/kept/a", KeptMode::Ephemeral).await? => ephemeral.remove();
+        TIMED_OUT, persistent = keep("/kept/b", KeptMode::Persistent).await? => persistent.remove();
+        TIMED_OUT, kept = keep("/kept/c", KeptMode::EphemeralSequential).await? => kept.withdraw();
+        TIMED_OUT, ephemeral = keep("/kept/d", KeptMode::Ephemeral).await? => set_and_detach(ephemeral);
+        TIMED_OUT, persistent = keep("/kept/detached", KeptMode::Persistent).await? => set_and_detach(persistent);
+        TIMED_OUT, membership = group.join("a", "")?.await? => membership.leave();
+        TIMED_OUT, membership = group.join("b", "")?.await? => membership.withdraw();
+        TIMED_OUT, registration = register("a", ServiceType::Static).await? => registration.unregister();
+        TIMED_OUT, registration = register("b", ServiceType::Dynamic).await? => registration.withdraw();
+    };
+    sleep(SECOND).await;
+    Ok(calls)
+}
+
+async fn set_and_detach(kept: Kept) -> Result<(), Error> {
+    kept.set_data("stopped");
+    kept.detach().await
+}
+
+/// Makes all calls at once, and checks that each has its `expected` result within `limit`.
+async fn assert_results(calls: Vec<GivingUp>, limit: Duration, expected: fn(&GivingUp) -> Result<(), Error>) {
+    let mut running = JoinSet::new();
+    for giving_up in calls {
+        let expected = expected(&giving_up);
+        let GivingUp { name, call, .. } = giving_up;
+        running.spawn(async move { (name, timeout(limit, call).await, expected) });
+    }
+    let mut wrong = running.join_all().await;
+    wrong.retain(|(_, result, expected)| result.as_ref() != Ok(expected));
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 async fn connect(cluster: &Cluster) -> Client {
     cluster.connect_with(Builder::new("zk").unwrap().session_timeout(SESSION_TIMEOUT)).await.unwrap()
-}
-
-/// Acquires something of each kind, and gives all up while `outage` runs.
-async fn give_up_all(client: &Client, outage: impl Future<Output = ()>) -> Results {
-    let lock = Lock::new(client, "/lock").unwrap().acquire().await.unwrap();
-    let writer = RwLock::new(client, "/rw").unwrap().write().await.unwrap();
-    let several = MultiLock::new(client, ["/one", "/two"]).unwrap().acquire().await.unwrap();
-    let lease = Semaphore::new(client, "/semaphore", 1).unwrap().acquire().await.unwrap();
-    let member = Group::new(client, "/group").unwrap().join("me", "").unwrap();
-    let ephemeral = KeptNode::new(client, "/ephemeral").unwrap().keep();
-    let persistent = KeptNode::new(client, "/persistent").unwrap().mode(KeptMode::Persistent).keep();
-    let share = Partitioner::new(client, "/partitions", ["0"]).unwrap().join("me").unwrap();
-    let queue = WorkQueue::new(client, "/queue").unwrap();
-    let mut deliveries = Vec::new();
-    for _ in 0..5 {
-        queue.put(b"item").await.unwrap();
-        deliveries.push(queue.take().await.unwrap());
-    }
-    let [acked, requeued, diverted, nacked, delayed] = deliveries.try_into().unwrap();
-    sleep(SECOND).await;
-
-    let calls = async {
-        let releases = async {
-            let later = delayed.nack_after(3_600 * SECOND);
-            tokio::join!(lock.release(), writer.release(), several.release(), lease.release(), nacked.nack(), later)
-        };
-        let removals = async { tokio::join!(member.leave(), ephemeral.remove(), persistent.remove(), share.leave()) };
-        let settlements = async { tokio::join!(acked.ack(), requeued.requeue_at_tail(), diverted.divert()) };
-        tokio::join!(releases, removals, settlements)
-    };
-    let ((), results) = tokio::join!(biased; outage, timeout(SESSION_TIMEOUT, calls));
-    let (releases, removals, settlements) = results.expect("a call waits through the outage");
-    Results { releases: releases.into(), removals: removals.into(), settlements: settlements.into() }
 }
 
 fn stop_servers(cluster: &Cluster) {
@@ -62,39 +120,42 @@ fn stop_servers(cluster: &Cluster) {
     cluster.cut_connections();
 }
 
-fn assert_all<T: PartialEq + Debug>(results: &[T], expected: &T) {
-    assert!(results.iter().all(|result| result == expected), "{results:?}");
-}
-
 #[tokio::test(start_paused = true)]
 async fn in_a_long_outage_each_call_returns_and_says_what_is_known() {
     for stop in [stop_servers, Cluster::pause] {
         let cluster = Cluster::new();
-        let client = connect(&cluster).await;
+        let calls = hold_everything(&connect(&cluster).await).await.unwrap();
 
-        let results = give_up_all(&client, async { stop(&cluster) }).await;
+        stop(&cluster);
 
-        assert_all(&results.releases, &Ok(()));
-        assert_all(&results.removals, &Err(ErrorKind::TimedOut { sent: Sent::Perhaps }.into()));
-        assert_all(&results.settlements, &Err(ErrorKind::Lost.into()));
+        assert_results(calls, SESSION_TIMEOUT, |call| call.result_in_outage.clone()).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_call_returns_at_once_if_the_session_is_already_presumed_lost() {
+    let cluster = Cluster::new();
+    let client = connect(&cluster).await;
+    let calls = hold_everything(&client).await.unwrap();
+
+    stop_servers(&cluster);
+    sleep(SESSION_TIMEOUT).await;
+
+    assert_eq!(client.state(), State::PresumedLost);
+    assert_results(calls, SECOND, |call| call.result_in_outage.clone()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_calls_wait_through_a_short_outage() {
     let cluster = Cluster::new();
-    let client = connect(&cluster).await;
-    let outage = async {
-        stop_servers(&cluster);
+    let calls = hold_everything(&connect(&cluster).await).await.unwrap();
+    stop_servers(&cluster);
+    let restart = async {
         sleep(3 * SECOND).await;
         cluster.refuse_connections(false);
     };
 
-    let results = give_up_all(&client, outage).await;
-
-    assert_all(&results.releases, &Ok(()));
-    assert_all(&results.removals, &Ok(()));
-    assert_all(&results.settlements, &Ok(()));
+    tokio::join!(restart, assert_results(calls, SESSION_TIMEOUT, |_| Ok(())));
 }
 
 #[tokio::test(start_paused = true)]
@@ -102,17 +163,22 @@ async fn the_client_finishes_the_calls_if_the_session_survives() {
     let cluster = Cluster::new();
     let client = connect(&cluster).await;
     let session = client.session();
-    give_up_all(&client, async { stop_servers(&cluster) }).await;
+    let calls = hold_everything(&client).await.unwrap();
+    stop_servers(&cluster);
+    assert_results(calls, SESSION_TIMEOUT, |call| call.result_in_outage.clone()).await;
     assert_eq!(client.state(), State::PresumedLost);
 
     cluster.refuse_connections(false);
     sleep(30 * SECOND).await;
 
     assert_eq!(client.session(), session);
-    assert_eq!(client.get_ephemerals("/").await.unwrap().len(), 0);
-    assert!(cluster.get("/persistent").is_none());
+    assert_eq!(client.get_ephemerals("/").await.unwrap(), [""; 0]);
+    assert_eq!(cluster.children("/kept").unwrap(), ["detached"]);
+    assert_eq!(client.get_data("/kept/detached").await.unwrap().0, "stopped");
+    assert!(cluster.get("/services/db/a").is_none());
+    // Of the six items, `ack` has deleted one, and `divert` has moved one.
     let queue = WorkQueue::new(&client, "/queue").unwrap();
-    assert_eq!((queue.len().await, queue.dead_letters().len().await), (Ok(3), Ok(1)));
+    assert_eq!((queue.len().await, queue.dead_letters().len().await), (Ok(4), Ok(1)));
 }
 
 #[tokio::test(start_paused = true)]

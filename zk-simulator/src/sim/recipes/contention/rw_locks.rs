@@ -217,6 +217,7 @@ impl Worker<Holders> {
             // The writer's node is gone: its session has expired, or an operator has deleted it.
             Some(Err(error)) if *error.kind() == ErrorKind::SessionChanged => self.count(counter::DOWNGRADE_FAILED),
             Some(Err(error)) if error.code() == Some(ErrorCode::NoNode) => self.count(counter::DOWNGRADE_FAILED),
+            Some(Err(error)) if self.is_due_to_cut_off(&error) => self.count(counter::DOWNGRADE_FAILED),
             Some(Err(error)) => self.check_error(&scope, &error),
         }
         None
