@@ -93,7 +93,8 @@ impl ServiceRegistration {
     /// connection, and also registers the changed instance in later sessions (CURATOR-146). The
     /// service, the id and the type cannot be changed.
     ///
-    /// A static or permanent instance gets the change [even after a drop](Kept::set_data).
+    /// A static or permanent instance gets the change [even after a drop](Kept::set_data), unless
+    /// another client, such as a successor, has written the node since this registration did.
     ///
     /// The registration is locked while `change` runs, so the function must not call its methods.
     #[doc(alias = "updateService")]

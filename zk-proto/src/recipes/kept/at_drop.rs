@@ -1,9 +1,9 @@
 //! Keeps the last data of a dropped handle from undoing what has come after the drop.
 //!
-//! Suppose that a program sets data, drops the handle, and deletes the node. The background task
-//! writes the data only afterwards, and must not create the node again. So the drop queues an
-//! `exists`. A session's requests are executed in order, so its reply shows the node as it was
-//! before the program's later requests.
+//! Suppose that a program keeps a node, drops the handle at once, and deletes the node. The
+//! background task writes the data only afterwards, and must not create the node again. It has no
+//! write of its own to compare the node with, so the drop queues an `exists`. A session's requests
+//! are executed in order, so its reply shows the node as it was before the program's later requests.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -70,7 +70,8 @@ const TOUCH: &str = "touch";
 /// * **session expired**: creates the node in the next session, at once; a sequential node keeps
 ///   its number
 /// * **[`Kept`] dropped**: deletes an ephemeral node of this session in the background, even if its
-///   create is still in flight; other nodes stay, and get the [latest data](Kept::set_data)
+///   create is still in flight; other nodes stay, and get the [latest data](Kept::set_data) unless
+///   another client has written since
 /// * **[`Kept::remove`] cancelled or timed out**: finishes the removal in the background
 /// * **the program [blocks](crate::recipes#blocking) the driver**: the session can expire, and the
 ///   server then deletes its ephemeral node

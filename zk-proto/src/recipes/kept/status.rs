@@ -20,13 +20,17 @@ pub(super) struct SharedStatus {
     /// A local counter for `data`, unrelated to the node's version. It increases whenever the
     /// caller sets different data.
     pub(super) generation: u64,
-    /// Set while a node that outlives the session lacks this generation.
+    /// Whether `data` is [accepted](super::OnChange::Accept) from another client.
+    pub(super) is_accepted: bool,
+    /// The latest write of the node that has stored data of the caller, in any session.
+    pub(super) own_mzxid: Option<Zxid>,
+    /// Set while a node that outlives the session lacks the caller's latest data.
     pub(super) unsent: Option<Arc<UnsentWrite>>,
     /// How many times the caller asked for a retry.
     pub(super) retry_requests: u64,
     /// Set once the caller has asked the task to stop keeping the node.
     pub(super) ending: Option<EndReason>,
-    /// Set if the handle was dropped while data was unsent.
+    /// Set if the handle was dropped before any of its data was stored.
     pub(super) at_drop: Option<Arc<NodeAtDrop>>,
     pub(super) state: KeptState,
     /// The last failure that was logged, so that retries do not log it again. Cleared once the node
@@ -56,6 +60,8 @@ impl SharedStatus {
         Self {
             data,
             generation: 0,
+            is_accepted: false,
+            own_mzxid: None,
             unsent,
             retry_requests: 0,
             ending: None,
@@ -73,6 +79,7 @@ impl SharedStatus {
         }
         self.data = data;
         self.generation += 1;
+        self.is_accepted = false;
         self.unsent = unsent.filter(|_| self.ending.is_none());
         if let KeptState::Present(presence) = &mut self.state {
             presence.is_current = false;

@@ -1,6 +1,6 @@
 //! The latest data of a node that outlives its session is stored, or its loss is reported.
 
-use zk_proto::recipes::discovery::{Discovery, ServiceInstance, ServiceType};
+use zk_proto::recipes::discovery::{Discovery, ServiceInstance, ServiceRegistration, ServiceType};
 
 use crate::prelude::*;
 
@@ -258,15 +258,116 @@ fn pending_data_does_not_overwrite_a_successor_after_an_outage() {
 }
 
 #[test]
-fn pending_data_replaces_a_write_from_before_the_drop_that_the_client_has_not_seen() {
+fn pending_data_does_not_overwrite_a_write_from_before_the_drop_that_the_client_has_not_seen() {
     with_each_handle(async |env, set_text| {
-        env.other_client.set_data(PATH, "earlier").await.unwrap();
-        set_text("done");
-        drop(set_text);
+        env.while_disconnected(async {
+            env.other_client.set_data(PATH, "successor").await.unwrap();
+            set_text("done");
+            drop(set_text);
+        })
+        .await;
         env.wait_for_retries().await;
 
+        assert_ends_with(env, "successor", 1);
+    });
+}
+
+/// Returns a registration that has accepted the instance of its successor, and that successor.
+async fn register_with_successor(env: &TestEnv) -> [ServiceRegistration; 2] {
+    let register = async |client, address| {
+        let instance = ServiceInstance::new("db", "us").service_type(ServiceType::Static).address(address);
+        Discovery::new(client, "/a").unwrap().on_change(OnChange::Accept).register(&instance).unwrap().await.unwrap()
+    };
+    let registrations = [register(&env.client, "running").await, register(&env.other_client, "successor").await];
+    env.wait_for_retries().await;
+    registrations
+}
+
+#[test]
+fn close_fails_instead_of_disabling_a_successor() {
+    for (is_dropped, has_expired) in [(false, false), (false, true), (true, false), (true, true)] {
+        run(async |env| {
+            let [old, _successor] = register_with_successor(&env).await;
+            if has_expired {
+                env.expire(&env.client);
+                env.wait_for_retries().await;
+            }
+
+            old.update(|instance| instance.enabled = false);
+            let _handle = (!is_dropped).then_some(old);
+
+            assert_eq!(env.client.close().await, incomplete(1, true));
+            assert_ends_with(&env, r#""enabled":true"#, 1);
+        });
+    }
+}
+
+#[test]
+fn a_drop_cancels_a_queued_write_that_would_disable_a_successor() {
+    run(async |env| {
+        let [old, _successor] = register_with_successor(&env).await;
+
+        env.while_disconnected(async {
+            old.update(|instance| instance.enabled = false);
+            env.sleep_ms(100).await;
+            drop(old);
+            env.sleep_ms(100).await;
+        })
+        .await;
+        env.wait_for_retries().await;
+
+        assert_ends_with(&env, r#""enabled":true"#, 1);
+    });
+}
+
+#[test]
+fn a_handle_that_has_written_after_another_client_stores_its_last_data() {
+    run(async |env| {
+        let [old, _successor] = register_with_successor(&env).await;
+        old.update(|instance| instance.enabled = false);
+        old.registered().await.unwrap();
+
+        old.update(|instance| instance.address = Some("done".into()));
+
+        assert_eq!(env.client.close().await, Ok(()));
+        assert_ends_with(&env, "done", 0);
+    });
+    // The handle restores its data.
+    with_each_handle(async |env, set_text| {
+        env.other_client.set_data(PATH, "theirs").await.unwrap();
+        env.wait_for_retries().await;
+
+        set_text("done");
+
+        assert_eq!(env.client.close().await, Ok(()));
         assert_ends_with(env, "done", 0);
     });
+}
+
+#[test]
+fn pending_data_is_stored_if_the_last_write_was_in_an_earlier_session_or_process() {
+    with_each_handle(async |env, set_text| {
+        env.expire(&env.client);
+        env.wait_for_retries().await;
+
+        set_text("done");
+
+        assert_eq!(env.client.close().await, Ok(()));
+        assert_ends_with(env, "done", 0);
+    });
+    run(async |env| {
+        env.other_client.create(PATH, "running").parents().await.unwrap();
+        let kept = keep(&env.client, KeptMode::Persistent).await;
+
+        kept.set_data("done");
+
+        assert_eq!(env.client.close().await, Ok(()));
+        assert_ends_with(&env, "done", 0);
+    });
+}
+
+#[test]
+fn the_first_data_of_a_handle_replaces_a_write_from_before_its_drop() {
     run(async |env| {
         env.other_client.create(PATH, "earlier").parents().await.unwrap();
         drop(KeptNode::new(&env.client, PATH).unwrap().mode(KeptMode::Persistent).data("done").keep());
