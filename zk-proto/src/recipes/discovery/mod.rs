@@ -189,6 +189,10 @@ impl Discovery {
     /// Registers an instance in the background, as soon as there is a connection.
     /// To wait for that, await the registration.
     ///
+    /// That wait fails with `NodeExists` while this client has
+    /// [another registration](super::KeptNode::keep) of the same service and id, unless the type is
+    /// sequential. Call that one's [`update`](ServiceRegistration::update), or drop it first.
+    ///
     /// # Errors
     ///
     /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) when the service's name or the id cannot

@@ -15,6 +15,7 @@ mod reconciler;
 mod removal;
 mod status;
 mod steps;
+mod turn;
 
 use core::{fmt, time::Duration};
 use std::sync::Arc;
@@ -95,7 +96,6 @@ const TOUCH: &str = "touch";
 ///
 /// The server records which session owns a node, but not which part of a program created it. So:
 ///
-/// * Two `KeptNode`s of one client with the same path both treat the node as their own.
 /// * After a lost reply, the client can confuse sequential nodes with the same name. Use
 ///   [`protected`](Self::protected) for these.
 /// * If you drop the handle of an unprotected sequential node before the client has learned its
@@ -303,6 +303,10 @@ impl KeptNode {
 
     /// Begins to keep the node, in the background. This needs no connection yet. To wait for the
     /// node, await the handle.
+    ///
+    /// A client keeps a path once. While an earlier handle, membership or registration of this
+    /// client keeps it, the new handle is [`Failed`](KeptState::Failed) with `NodeExists`, and
+    /// neither writes nor deletes the node. It takes over when the earlier one is given up.
     ///
     #[doc = burst_docs!(holds_node)]
     pub fn keep(self) -> Kept {

@@ -88,6 +88,11 @@ impl SharedStatus {
         true
     }
 
+    /// Returns whether the node is no longer kept, or is about to be given up.
+    pub(super) fn is_ending(&self) -> bool {
+        self.ending.is_some() || self.state == KeptState::Ended
+    }
+
     pub(super) fn note_stored(&mut self, generation: u64) {
         if generation == self.generation {
             self.unsent = None;
@@ -123,7 +128,8 @@ pub enum KeptState {
         /// The session that owns that node, or zero if the node is not ephemeral.
         owner: SessionId,
     },
-    /// The server refuses to create or update the node.
+    /// The server refuses to create or update the node, or another handle of this client
+    /// [keeps the path](super::KeptNode::keep).
     ///
     /// If the error concerns the node itself, such as an ephemeral parent, the client retries only
     /// after [`Kept::retry`](super::Kept::retry), new data or a new connection. After any other

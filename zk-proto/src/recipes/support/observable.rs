@@ -162,6 +162,11 @@ impl<T> Observable<T> {
         Subscription(self.clone())
     }
 
+    /// Returns whether both give access to one status.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     fn slot(&self) -> MutexGuard<'_, Slot<T>> {
         self.0.slot.lock().unwrap_or_else(PoisonError::into_inner)
     }

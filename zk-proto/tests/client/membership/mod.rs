@@ -9,6 +9,7 @@ mod faults;
 #[cfg(feature = "test-hooks")]
 mod keeper;
 mod kept_nodes;
+mod kept_twice;
 mod late_writes;
 #[cfg(feature = "test-hooks")]
 mod partitions;
