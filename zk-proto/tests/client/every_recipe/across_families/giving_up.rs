@@ -142,7 +142,11 @@ async fn each_call_returns_at_once_if_the_session_is_already_presumed_lost() {
     sleep(SESSION_TIMEOUT).await;
 
     assert_eq!(client.state(), State::PresumedLost);
-    assert_results(calls, SECOND, |call| call.result_in_outage.clone()).await;
+    // `ack_with` has sent no write, and never will.
+    let expected = |call: &GivingUp| {
+        if call.name.contains("ack_with") { Err(ErrorKind::NotHeld.into()) } else { call.result_in_outage.clone() }
+    };
+    assert_results(calls, SECOND, expected).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -144,8 +144,9 @@ fn time_leases_end_at_once() {
         let lease = TimeLease::new(&client, "/a", "us", clock).unwrap();
         let leases = MultiTimeLease::new(&client, "/b", 2, "us", clock).unwrap();
 
-        assert_eq!(lease.obtain_now(zero).await, Ok(clock()));
-        assert_eq!(leases.obtain_now(zero).await, Ok((0, clock())));
+        for error in [lease.obtain_now(zero).await.unwrap_err(), leases.obtain_now(zero).await.unwrap_err()] {
+            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+        }
     });
 }
 
