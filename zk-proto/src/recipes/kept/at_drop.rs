@@ -3,7 +3,8 @@
 //! Suppose that a program keeps a node, drops the handle at once, and deletes the node. The
 //! background task writes the data only afterwards, and must not create the node again. It has no
 //! write of its own to compare the node with, so the drop queues an `exists`. A session's requests
-//! are executed in order, so its reply shows the node as it was before the program's later requests.
+//! are executed in order, so its reply shows the node as it was before the program's later
+//! requests.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -3,8 +3,9 @@
 //! The server cannot tell two handles of one session apart. Both would treat the node as their own,
 //! overwrite each other's data, and delete the node when either is dropped.
 //!
-//! So a later handle fails with `NodeExists`, and sends nothing. It begins when the earlier ones are
-//! given up, because `kept = node.keep()` drops the old handle only after it has made the new one.
+//! So a later handle fails with `NodeExists`, and sends nothing. It begins when the earlier ones
+//! are given up, because `kept = node.keep()` drops the old handle only after it has made the new
+//! one.
 
 use super::{
     KeptMode, KeptSpec,
@@ -50,8 +51,8 @@ impl Turn {
         self.earlier.is_empty()
     }
 
-    /// Waits until the earlier handles are given up. Returns false if this handle is given up first,
-    /// or the client closes.
+    /// Waits until the earlier handles are given up. Returns false if this handle is given up
+    /// first, or the client closes.
     pub(super) async fn wait(&mut self, client: &Client, spec: &KeptSpec, status: &HandleStatus) -> bool {
         for other in std::mem::take(&mut self.earlier) {
             loop {
@@ -72,8 +73,8 @@ impl Turn {
     }
 }
 
-/// The data of a new handle replaces what a dropped one has yet to write, if it outlives the session
-/// too.
+/// The data of a new handle replaces what a dropped one has yet to write, if it outlives the
+/// session too.
 fn replace_unsent_data(spec: &KeptSpec, earlier: &HandleStatus) {
     if !spec.mode.is_ephemeral() {
         earlier.with(|status| status.unsent.take_if(|_| status.ending.is_some()));
@@ -91,8 +92,8 @@ fn publish_failure(client: &Client, spec: &KeptSpec, status: &HandleStatus) {
     }
 }
 
-/// Ends a handle that has never had its turn, and returns false. The node is another handle's, so it
-/// is neither written nor deleted.
+/// Ends a handle that has never had its turn, and returns false. The node is another handle's, so
+/// it is neither written nor deleted.
 fn give_up(client: &Client, spec: &KeptSpec, status: &HandleStatus) -> bool {
     if status.with(|status| status.unsent.take()).is_some() {
         Report::KeptDataGivenUp("another handle of this client keeps the path").emit(client, &spec.path);

@@ -4,9 +4,9 @@
 //! and creates that were lost. So a request that seems not to fit waits at the front of the send
 //! queue, while the session asks the server for its nodes. Only then is it refused.
 //!
-//! That list is large, and recipes retry a refused create. So a *recount* that has found the session
-//! full is reused for a session timeout. One that has made room is not: other clients may delete
-//! the nodes as fast as the session creates them.
+//! That list is large, and recipes retry a refused create. So a *recount* that has found the
+//! session full is reused for a session timeout. One that has made room is not: other clients may
+//! delete the nodes as fast as the session creates them.
 
 use alloc::vec::Vec;
 
