@@ -24,7 +24,8 @@ pub(super) struct SharedStatus {
     pub(super) is_accepted: bool,
     /// The latest write of the node that has stored data of the caller, in any session.
     pub(super) own_mzxid: Option<Zxid>,
-    /// Set while a node that outlives the session lacks the caller's latest data.
+    /// Set while a node that outlives the session lacks the caller's latest data, unless the
+    /// caller has got an error for that data.
     pub(super) unsent: Option<Arc<UnsentWrite>>,
     /// How many times the caller asked for a retry.
     pub(super) retry_requests: u64,

@@ -417,3 +417,21 @@ fn a_handle_that_was_never_awaited_does_not_undo_a_delete_that_follows_its_drop(
         assert_eq!((env.data(PATH), env.client.metrics().abandoned_writes), (None, 1));
     });
 }
+
+#[test]
+fn close_reports_data_that_was_given_up_earlier_unless_the_caller_has_seen_its_error() {
+    for (is_seen, expected) in [(false, incomplete(1, true)), (true, Ok(()))] {
+        run(async |env| {
+            let kept = keep(&env.client, KeptMode::Persistent).await;
+            env.forbid(PATH, Perms::WRITE).await;
+            kept.set_data("done");
+            if is_seen {
+                assert_eq!(kept.established().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+            }
+            drop(kept);
+            env.wait_for_retries().await;
+
+            assert_eq!(env.client.close().await, expected);
+        });
+    }
+}
