@@ -142,8 +142,12 @@ async fn with_a_limit_an_instance_that_restarts_after_a_common_failure_does_not_
         let mut service = Service::start(instances).await;
         let unlimited = service.provider();
         let limited = service.provider().max_hidden_percent(50);
-        service.fail(&unlimited, 0..instances);
-        service.fail(&limited, 0..instances);
+        // Errors over ten seconds hide the instances for ten more.
+        for pause in [10 * SECOND, SECOND] {
+            service.fail(&unlimited, 0..instances);
+            service.fail(&limited, 0..instances);
+            sleep(pause).await;
+        }
 
         service.registrations.pop().unwrap().unregister().await.unwrap();
         let _restarted = register(&service.host, instances - 1).await;
@@ -152,6 +156,30 @@ async fn with_a_limit_an_instance_that_restarts_after_a_common_failure_does_not_
         assert_eq!(picked(&unlimited), [instances - 1]);
         assert_eq!(picked(&limited).len(), expected, "of {instances}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn instances_that_have_failed_for_a_moment_soon_share_the_calls_with_a_restarted_one() {
+    let mut service = Service::start(20).await;
+    let provider = service.provider();
+    service.fail(&provider, 0..20);
+
+    service.registrations.pop().unwrap().unregister().await.unwrap();
+    let _restarted = register(&service.host, 19).await;
+    sleep(6 * SECOND).await;
+
+    assert_eq!(picked(&provider).len(), 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_must_pass_all_filters() {
+    let service = Service::start(10).await;
+    let first_half = service.provider().filter(|instance| instance.id.as_str() < "05");
+
+    let both = first_half.clone().filter(|instance| instance.id.as_str() >= "03");
+
+    assert_eq!(picked(&both), [3, 4]);
+    assert_eq!(picked(&first_half), [0, 1, 2, 3, 4]);
 }
 
 #[tokio::test(start_paused = true)]

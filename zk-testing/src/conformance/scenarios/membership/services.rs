@@ -213,7 +213,12 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     with_timeout(one.unregister()).await.unwrap();
     let again = discovery.register(&instance("one")).unwrap();
     wait_until_registered(&again).await;
-    wait_until(|| provider.all().unwrap().iter().map(|found| found.id.as_str()).eq(["one"])).await;
+    wait_until(|| {
+        // Errors hide an instance only briefly, so the old instances keep failing.
+        all.iter().for_each(|found| provider.note_error(found));
+        provider.all().unwrap().iter().map(|found| found.id.as_str()).eq(["one"])
+    })
+    .await;
     // A clone shares the error counts, so "two" is still down. It is picked anyway, because no
     // other instance passes this filter.
     let filtered = provider.clone().filter(|instance| instance.id == "two");
