@@ -114,15 +114,17 @@ impl Script for Holders {
     }
 
     /// Checks that a lease changes its holder only when it has expired by the fastest allowed
-    /// clock.
+    /// clock, and that no renewal shortens it.
     fn check_change(&self, change: &Change, oracle: &Oracle) -> Result<(), Violation> {
         let Some(path) = change.path.strip_suffix("/lease_holder") else { return Ok(()) };
         let record_at = |zxid| parse_holder(oracle.data_at(&change.path, zxid));
         // No old record means that the lease was free, and no new one that it is being given up.
         let Some((old_holder, end)) = record_at(Zxid(change.zxid.0 - 1)) else { return Ok(()) };
-        let Some((new_holder, _)) = record_at(change.zxid) else { return Ok(()) };
+        let Some((new_holder, new_end)) = record_at(change.zxid) else { return Ok(()) };
         if old_holder == new_holder {
-            return Ok(());
+            return ensure(new_end >= end, Self::CHECK, || {
+                format!("{new_holder} moves the end of {path} back from {end:?} to {new_end:?}")
+            });
         }
         let now = self.time.get();
         self.pending_counters.borrow_mut().push(match end <= now {
@@ -200,8 +202,6 @@ impl Worker<Holders> {
                 self.count(if was_ours { "given up" } else { "not given up: held by another client" });
             }
             1 => {
-                // Even a cancelled attempt may be applied, and shorten our lease to 1 s.
-                self.forget_assumed_lease(path);
                 let attempt = lease.obtain_now(Duration::from_secs(1));
                 let was_cancelled = self.cancel_within_polls(MAX_POLLS_BEFORE_CANCEL, attempt).await.is_none();
                 self.count_if(was_cancelled, "dropped");
@@ -241,20 +241,14 @@ impl Worker<Holders> {
         let key = (path, self.process_number());
         let assumed_leases = &self.shared.assumed_leases;
         clock.time.update(self);
-        // A renewal that shortens the lease takes effect before its reply arrives, so stop relying
-        // on the old expiry now.
-        if assumed_leases.borrow().get(&key).is_some_and(|old| clock.get() + duration < old.until) {
-            self.forget_assumed_lease(path);
-        }
         let scope = self.call_scope(&[path]);
         // The lease's end is rounded down to a whole second.
         let earliest_end = clock.get() + duration - Duration::from_secs(1);
         let leased = lease.obtain_now(duration).or_none().await;
-        // Forget the old expiry, because even a failed call may have changed it. This also keeps
-        // `check_no_other_holder` from mistaking our old lease for another process's.
-        let is_renewal = self.forget_assumed_lease(path);
         match leased {
             Ok(Some(until)) => {
+                // Otherwise `check_no_other_holder` would take our old lease for another process's.
+                let is_renewal = self.forget_assumed_lease(path);
                 self.require(until > clock.get(), || format!("obtained {path} only until {until:?}, which has passed"));
                 self.check_no_other_holder(path, until);
                 assumed_leases.borrow_mut().insert(key, AssumedLease { until, clock: clock.clone() });

@@ -73,9 +73,10 @@ fn a_lease_that_has_run_out_is_obtained_by_the_other_side() {
     assert_eq!(obtain_for_an_hour(&ahead), LeaseAttempt::Obtained);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "no");
 
-    // The same holder renews with a clock that is two hours behind, so the lease ends in the past.
+    // With a clock that is two hours behind, a new lease ends in the past.
+    assert_eq!(block_on(ahead.give_up()), Ok(true));
     let behind = TimeLease::new(&client, "/lease", "late", || SystemTime::now() - 2 * HOUR).unwrap();
-    assert_eq!(obtain_for_an_hour(&behind), LeaseAttempt::Obtained, "the holder shortens its own lease");
+    assert_eq!(obtain_for_an_hour(&behind), LeaseAttempt::Obtained);
     assert_eq!(kazoo.request("lease obtain /lease kazoo 3600"), "yes");
 }
 

@@ -59,6 +59,8 @@ pub async fn a_lease_is_held_until_it_expires_and_then_taken_over(context: TestC
     let ours = clock.lease(&client, "us");
     let theirs = clock.lease(&client, "them");
     assert_eq!(with_timeout(ours.obtain_now(2 * HOUR)).await.unwrap(), at_hour(2));
+    // A shorter renewal does not move the end back.
+    assert_eq!(with_timeout(ours.obtain_now(HOUR)).await.unwrap(), at_hour(2));
     clock.advance_hours(1);
     assert_held(with_timeout(theirs.obtain_now(HOUR)).await, "us", 2);
 
@@ -119,12 +121,15 @@ pub async fn of_several_leases_each_holder_gets_the_first_that_is_free(context: 
     assert_eq!(with_timeout(lease("a").obtain_now(HOUR).or_none()).await.unwrap(), Some((0, at_hour(1))));
     assert_eq!(with_timeout(lease("b").obtain_now(2 * HOUR).or_none()).await.unwrap(), Some((1, at_hour(2))));
     assert_eq!(with_timeout(lease("c").obtain_now(HOUR).or_none()).await.unwrap(), None);
-    // A renewal replaces the expiry, even with an earlier one.
-    assert_eq!(with_timeout(lease("b").obtain_now(HOUR).or_none()).await.unwrap(), Some((1, at_hour(1))), "renewed");
 
     clock.advance_hours(1);
-    // Both leases have expired, and `c` gets the lower index.
+    // Lease 0 has expired, but `b` renews its own, and leaves that one to `c`.
+    assert_eq!(with_timeout(lease("b").obtain_now(2 * HOUR).or_none()).await.unwrap(), Some((1, at_hour(3))));
     assert_eq!(with_timeout(lease("c").obtain_now(HOUR).or_none()).await.unwrap(), Some((0, at_hour(2))));
+
+    clock.advance_hours(2);
+    // Both leases have expired, and `a` gets the lower index.
+    assert_eq!(with_timeout(lease("a").obtain_now(HOUR).or_none()).await.unwrap(), Some((0, at_hour(4))));
 }
 
 /// Both calls must report success despite the lost reply. In particular, `give_up` may find on a
