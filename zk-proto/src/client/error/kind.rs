@@ -44,6 +44,14 @@ pub enum ErrorKind {
          path of its own"
     )]
     NotWritable(Box<str>),
+    /// A recipe has not set the data of the node at this path, because the node gives all clients a
+    /// permission that the write's [ACL](crate::recipes#permissions) does not. Nothing was applied.
+    #[cfg(feature = "recipes")]
+    #[error(
+        "not applied: {0:?} exists, and gives all clients a permission that the ACL of the write does not; protect \
+         the node with `set_acl` or \"zk acl set\""
+    )]
+    OpenNode(Box<str>),
     /// One operation of a `multi` failed, so none of its operations was applied.
     #[error(transparent)]
     Multi(Box<MultiFailure>),

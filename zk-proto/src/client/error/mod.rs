@@ -117,6 +117,7 @@ impl Error {
             | ErrorKind::CloseIncomplete { .. } => false,
             #[cfg(feature = "recipes")]
             ErrorKind::NotAcquired { .. }
+            | ErrorKind::OpenNode(_)
             | ErrorKind::ForeignContender { .. }
             | ErrorKind::Declined
             | ErrorKind::GaveUp
@@ -197,7 +198,8 @@ impl Error {
             | ErrorKind::NotLoaded
             | ErrorKind::NoInstance => true,
             #[cfg(feature = "recipes")]
-            ErrorKind::ForeignContender { .. }
+            ErrorKind::OpenNode(_)
+            | ErrorKind::ForeignContender { .. }
             | ErrorKind::Declined
             | ErrorKind::NotHeld
             | ErrorKind::Overflow

@@ -150,8 +150,9 @@ impl Discovery {
     /// Sets the ACL of the instances' nodes, and of the nodes above them that the client creates.
     /// Default: the client's [`default_acl`](crate::client::Builder::default_acl).
     ///
-    /// A static or permanent instance that already exists keeps its ACL. To change it, call
-    /// [`Client::set_acl`], or unregister the instance first.
+    /// A static or permanent instance that already exists keeps its ACL, and gets no new data if
+    /// that is [more open](crate::recipes#permissions). To change it, call [`Client::set_acl`], or
+    /// unregister the instance first.
     pub fn acl(mut self, acl: &[Acl]) -> Self {
         self.acl = Some(acl.into());
         self

@@ -12,8 +12,9 @@ use crate::{
     recipes::{
         lock::FencingToken,
         support::{
+            open_node::refuse_if_more_open,
             parents::ensure_ancestors_of,
-            session::{sync_then_read, wait_if_retryable_in_session},
+            session::{retry_in_any_session, sync_then_read, wait_if_retryable_in_session},
         },
     },
     request::{Create2, MultiFailure},
@@ -71,6 +72,7 @@ impl Candidate {
     /// * [`ErrorKind::SessionChanged`] if the term's session has ended, or
     ///   [`NoNode`](ErrorCode::NoNode) for the first operation of the transaction if its node is
     ///   gone before it has a number.
+    /// * [`ErrorKind::OpenNode`] if the node is more open than the latch's `acl`.
     /// * Any other error that the server returns.
     /// * [`ErrorKind::NotAValue`] if the node contains no epoch, and [`ErrorKind::Overflow`] if it
     ///   contains the last one.
@@ -103,6 +105,11 @@ impl Candidate {
                     continue;
                 }
             };
+
+            if stored.is_some() {
+                let acl = self.latch().contenders.acl.as_deref();
+                retry_in_any_session(client, || refuse_if_more_open(client, path, acl)).await?;
+            }
 
             // Write the next epoch. The transaction fails if the term is over.
             let last = stored.map_or(0, |(epoch, _)| epoch);

@@ -26,6 +26,7 @@ mod load;
 mod lost_bursts;
 #[cfg(feature = "test-hooks")]
 mod lost_sessions;
+mod open_nodes;
 mod outcomes;
 mod oversized_writes;
 mod panicking_codecs;

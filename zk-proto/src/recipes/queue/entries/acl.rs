@@ -8,7 +8,7 @@ use crate::{
     acl::Perms,
     client::{Client, Error},
     code::ErrorCode,
-    recipes::support::{futures::join, report::Report, session::retry_in_session},
+    recipes::support::{futures::join, open_node::perms_of_all, report::Report, session::retry_in_session},
     record::Acl,
 };
 
@@ -80,11 +80,6 @@ pub(crate) async fn acl_to_copy(
     let exposes_nothing =
         old_perms.contains(Perms::ADMIN) || default_perms.is_some_and(|perms| old_perms.contains(perms));
     Ok((!exposes_nothing).then(|| acl.into()))
-}
-
-/// Returns the permissions that an ACL grants to all clients.
-fn perms_of_all(acl: &[Acl]) -> Perms {
-    acl.iter().filter(|entry| has_scheme(entry, "world")).fold(Perms::NONE, |all, entry| all | entry.perms)
 }
 
 fn has_default_acl(client: &Client, path: &str) -> bool {
