@@ -1,8 +1,8 @@
-//! Binds a delete to the very node that was read.
+//! Binds a write to the very node that was read.
 //!
 //! A node that is deleted and created again has version 0, and servers compare only versions. So
 //! the client first creates a *witness*, an ephemeral child with a unique name, and reads the
-//! node's `czxid` behind it. The delete's transaction removes the witness. No client can delete a
+//! node's `czxid` behind it. The write's transaction removes the witness. No client can delete a
 //! node that has a child, so if the witness still exists, the node is still the same.
 //!
 //! A witness is no lock. A client that deletes the node deletes all its witnesses too, so each new
@@ -10,9 +10,11 @@
 //! Its transaction also creates the *gate*, a child with a fixed name. A client that finds the gate
 //! uses the witness that is already there.
 //!
-//! A set gets no witness, because the server would then remove a container that never had a child.
-//! The `czxid` in its reply shows afterwards whether it has overwritten another node.
+//! A witness costs a write, so a set gets one only in an `Update`, and only at version 0, which
+//! every new node has. For other sets, the `czxid` in the reply shows afterwards whether they have
+//! overwritten another node.
 
+use super::witness_budget::Reservation;
 use crate::{
     SessionId,
     client::{Client, Error, ErrorKind},
@@ -44,6 +46,7 @@ pub(in crate::recipes) struct Witness {
     own: Vec<OwnNode>,
     /// The witnesses that the write must delete.
     paths: Vec<String>,
+    _room: Reservation,
 }
 
 pub(super) enum Witnessed {
@@ -56,6 +59,9 @@ pub(super) enum Witnessed {
 }
 
 impl Witness {
+    /// The witness and the gate.
+    pub(super) const NODE_COUNT: i32 = 2;
+
     /// Returns whether the node at `path` is a witness of any client.
     pub(in crate::recipes) fn is_at(path: &str) -> bool {
         is_witness(crate::path::name(path))
@@ -88,12 +94,9 @@ impl Witness {
     }
 
     async fn try_create(client: &Client, path: &str, read: &Stat, acl: Option<&[Acl]>) -> Result<Witnessed, Error> {
-        // An ephemeral node has no children. And witnesses must leave room for the session's locks.
-        if read.ephemeral_owner != SessionId(0) || client.has_many_ephemerals() {
-            return Ok(Witnessed::No);
-        }
+        let Some(room) = Self::reserve(client, path, read) else { return Ok(Witnessed::No) };
         let session = wait_for_session(client).await?;
-        let mut witness = Self { own: Vec::new(), paths: Vec::new() };
+        let mut witness = Self { own: Vec::new(), paths: Vec::new(), _room: room };
         let mut names = None;
         if read.num_children > 0 {
             let (children, now) = retry_in_session(client, || client.get_children(path).in_session(session)).await?;
@@ -133,6 +136,27 @@ impl Witness {
                 return Err(error);
             }
         }
+    }
+
+    /// Returns `None` if the node can have no children, or the client has no room for them.
+    fn reserve(client: &Client, path: &str, read: &Stat) -> Option<Reservation> {
+        if read.ephemeral_owner != SessionId(0) {
+            return None;
+        }
+        let path_bytes = size_of::<i32>() + client.root().to_server(&child(path, GATE)).len();
+        Reservation::new(client, Self::NODE_COUNT as usize * path_bytes)
+    }
+
+    /// Returns operations of the same size as the [`ops`](Self::ops) that these nodes' witnesses
+    /// would have. Sends nothing.
+    pub(super) fn predict_ops<'a>(client: &Client, nodes: &[(&String, &Stat)]) -> Vec<Op<'a>> {
+        let childless = nodes.iter().filter(|(_, read)| read.num_children == 0);
+        // Keeps all reservations at once, so that the last nodes may find no room.
+        let reserved: Vec<_> = childless
+            .filter_map(|(path, read)| Some((child(path, GATE), Self::reserve(client, path, read)?)))
+            .collect();
+        let deletes = reserved.into_iter().map(|(gate, _)| Op::delete(gate, None));
+        deletes.flat_map(|delete| core::iter::repeat_n(delete, Self::NODE_COUNT as usize)).collect()
     }
 
     /// Creates a witness unless the gate is in the way, and lists the children behind it.

@@ -68,7 +68,7 @@ fn a_kept_node_stores_its_data_once_the_node_is_private() {
         env.other_client.create("/a", b"old").await.unwrap();
         let node = KeptNode::new(&env.client, "/a").unwrap().mode(KeptMode::Persistent);
 
-        let kept = node.acl(&marked_acl(1)).data("secret").start();
+        let kept = node.acl(&marked_acl(1)).data("secret").keep();
 
         assert_eq!(kept.established().await.err(), Some(ErrorKind::OpenNode("/a".into()).into()));
         env.wait_for_retries().await;

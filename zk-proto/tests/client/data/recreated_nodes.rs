@@ -39,13 +39,62 @@ fn a_transaction_that_overwrites_the_new_node_has_an_unknown_outcome() {
 }
 
 #[test]
-fn an_update_that_overwrites_the_new_node_has_an_unknown_outcome() {
+fn an_update_reads_the_new_node_before_it_sets_it() {
     run(async |env| {
         env.client.create("/box", b"old").await.unwrap();
 
+        let updated = update(&env.client, "/box", |found| {
+            let data = &found.unwrap().data;
+            if data == "old" {
+                // The same session applies this before the update's writes.
+                drop(env.client.multi().delete("/box", None).create("/box", b"new").send());
+            }
+            Change::set([data, &b" seen"[..]].concat())
+        });
+
+        assert_eq!(updated.await.unwrap().unwrap().num_children, 0);
+        assert_eq!(env.data("/box").unwrap(), "new seen");
+    });
+}
+
+#[test]
+fn only_the_first_set_of_a_node_costs_a_pin() {
+    run(async |env| {
+        env.client.create("/box", b"").await.unwrap();
+
+        for writes in [2, 3, 4] {
+            update(&env.client, "/box", |_| Change::set("ours")).await.unwrap();
+            assert_eq!(env.sent_count(OpCode::Multi), writes);
+        }
+    });
+}
+
+#[test]
+fn the_pins_of_concurrent_updates_leave_room_for_other_ephemeral_nodes() {
+    run(async |env| {
+        // Pins for all these paths would exceed the session's limit.
+        let paths = Vec::from_iter((0..150).map(|number| format!("/{number:010000}")));
+        for path in &paths {
+            env.client.create(path, b"").await.unwrap();
+        }
+
+        let updates = paths.iter().map(|path| update(&env.client, path, |_| Change::set("ours")));
+        futures_util::future::try_join_all(updates).await.unwrap();
+
+        // 13 pins fit into 256 KiB.
+        assert_eq!(env.sent_count(OpCode::Multi), paths.len() + 13);
+        assert_eq!(env.ephemerals(), [""; 0]);
+    });
+}
+
+#[test]
+fn an_update_that_overwrites_a_new_node_at_a_later_version_has_an_unknown_outcome() {
+    run(async |env| {
+        env.client.multi().create("/box", b"").set_data("/box", b"old", None).await.unwrap();
+
         let updated = update(&env.client, "/box", |_| {
-            // The same session applies this before the update's write.
-            drop(env.client.multi().delete("/box", None).create("/box", b"new").send());
+            let replace = env.client.multi().delete("/box", None).create("/box", b"");
+            drop(replace.set_data("/box", b"new", None).send());
             Change::set("ours")
         });
 
