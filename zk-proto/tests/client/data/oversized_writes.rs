@@ -26,6 +26,36 @@ fn an_update_fails_after_four_disconnects() {
     });
 }
 
+/// Reads and deletes `count` nodes, whose paths have 10 kB. Returns the number of transactions too.
+async fn delete_nodes(env: &TestEnv, count: usize) -> (Result<(), Error>, usize) {
+    let paths = Vec::from_iter((0..count).map(|number| format!("/{number:010000}")));
+    for path in &paths {
+        env.client.create(path, b"").await.unwrap();
+    }
+    let delete_all = async |nodes: &mut Transaction| {
+        for path in &paths {
+            nodes.read(path).await?;
+            nodes.delete(path)?;
+        }
+        Ok(())
+    };
+    (transact(&env.client, RetryPolicy::default(), delete_all).await, env.sent_count(OpCode::Multi))
+}
+
+#[test]
+fn a_transaction_that_its_pins_make_too_large_is_refused_before_the_first_pin() {
+    // The client has room for 13 of these pins, which add 26 deletes. A request holds 104.
+    run(async |env| assert_eq!(delete_nodes(&env, 78).await, (Ok(()), 13 + 1)));
+    run(async |env| {
+        let (result, transactions) = delete_nodes(&env, 79).await;
+
+        let error = result.unwrap_err();
+        assert!(matches!(error.kind(), ErrorKind::TooLarge { .. }));
+        assert!(error.to_string().contains("split it"));
+        assert_eq!(transactions, 0);
+    });
+}
+
 #[test]
 fn a_large_update_survives_three_disconnects() {
     run(async |env| {
