@@ -1,13 +1,33 @@
-//! Validates a read-only [`Transaction`](super::Transaction) with reads alone, for when the server
-//! refuses the `multi` that would check its nodes. A read-only server refuses every `multi`.
+//! Validates the reads of a [`Transaction`](super::Transaction) with reads alone: after its
+//! function has failed, or when the server refuses the `multi` that would check its nodes. A
+//! read-only server refuses every `multi`.
 
 use crate::{
     SessionId, Zxid,
     client::{Client, Error},
     path,
-    recipes::support::session::{sync_if_possible_then_read, wait_for_session},
+    recipes::support::{
+        futures::join_all,
+        session::{sync_if_possible_then_read, wait_for_session},
+    },
     record::Stat,
 };
+
+/// Returns whether each node still has the `mzxid` of its given `Stat`, or is still missing. Takes
+/// one round trip.
+///
+/// Unlike [`is_unchanged`], this misses a node that is created and deleted again during the call.
+/// In return, the siblings of a missing node may change, as they do all the time in a busy parent.
+pub(super) async fn is_current(client: &Client, mut nodes: Vec<(&str, Option<Stat>)>) -> Result<bool, Error> {
+    let session = wait_for_session(client).await?;
+    // Missing nodes come first. The later replies then show that the others existed at that time.
+    nodes.sort_by_key(|(_, expected)| expected.is_some());
+    let reads = Vec::from_iter(nodes.iter().map(|(path, _)| exists(client, session, path)));
+    let read_all = async { join_all(reads).await.into_iter().collect::<Result<Vec<_>, _>>() };
+    let found = sync_if_possible_then_read(client.sync("/").in_session(session), read_all).await?;
+    let mzxid = |stat: Option<Stat>| stat.map(|stat| stat.mzxid);
+    Ok(found.into_iter().map(mzxid).eq(nodes.into_iter().map(|(_, expected)| mzxid(expected))))
+}
 
 /// Returns whether there was a moment during this call at which each node had the `mzxid` of its
 /// given `Stat`. `None` stands for a missing node.

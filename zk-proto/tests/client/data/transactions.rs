@@ -82,6 +82,46 @@ async fn an_error_of_the_closure_is_not_retried() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_error_for_a_state_that_never_existed_is_a_conflict() {
+    for (policy, expected) in [(RetryPolicy::default(), Ok(())), (RetryPolicy::never(), Err(ErrorKind::GaveUp.into()))]
+    {
+        let (_cluster, client, other) = cluster_and_two_clients().await;
+        other.create("/waiting", b"job").await.unwrap();
+
+        let find_job = transact(&client, policy, async |nodes: &mut Transaction| {
+            if nodes.read("/running").await?.is_some() {
+                return Ok(());
+            }
+            other.multi().delete("/waiting", None).create("/running", b"job").await.unwrap();
+            nodes.read("/waiting").await?.map(drop).ok_or(ErrorKind::Declined.into())
+        });
+
+        assert_eq!(find_job.await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_for_unchanged_nodes_is_final_after_one_round_trip_without_a_write() {
+    let (cluster, client, other) = cluster_and_two_clients().await;
+    other.create("/a", b"").await.unwrap();
+    cluster.delay_replies(SECOND);
+    let start = tokio::time::Instant::now();
+
+    let failed = transact(&client, RetryPolicy::never(), async |nodes: &mut Transaction| {
+        nodes.read("/a").await?;
+        nodes.read("/missing").await?;
+        // A sibling of the missing node does not count as a change.
+        other.create("/sibling", b"").await.unwrap();
+        nodes.write("/b", "")?;
+        Err::<(), _>(ErrorKind::Declined.into())
+    });
+
+    assert_eq!(failed.await, Err(ErrorKind::Declined.into()));
+    assert_eq!(start.elapsed().as_secs(), 3 + 1);
+    assert!(!cluster.requests().contains_key(&OpCode::Multi));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_missing_chroot_is_not_retried() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
     let policy = RetryPolicy::default();
