@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use zk_proto::{
     Client, Error, ErrorKind,
     code::OpCode,
-    recipes::{AtomicNumber, Effect, RetryPolicy, SharedMap, SharedValue, Transaction, Utf8, transact},
+    recipes::{AtomicNumber, Effect, RetryPolicy, SharedMap, SharedValue, Transaction, Utf8, ensure_path, transact},
 };
 use zk_testing::tokio::{Cluster, explore};
 
@@ -67,18 +67,20 @@ async fn a_write_is_applied_once_even_if_its_lost_attempt_arrives_late() {
         for step in 3..60 {
             let cluster = Cluster::new();
             let client = cluster.connect().await.unwrap();
+            // Above version 0, no pin precedes the write.
             client.create("/v", b"").await.unwrap();
+            client.set_data("/v", b"").await.unwrap();
             cluster.delay_replies(ROUND_TRIP);
             let late_writer = cluster.connect().await.unwrap();
             let late_write = async {
                 sleep(ROUND_TRIP / 2 * step).await;
-                late_writer.set_data("/v", b"+").version(0).await.is_ok()
+                late_writer.set_data("/v", b"+").version(1).await.is_ok()
             };
             cluster.expire_before(OpCode::Multi);
 
             let (result, is_late_write_applied) = tokio::join!(append(&client, recipe), late_write);
 
-            // The late write and the retry both expect version 0, so exactly one succeeds.
+            // The late write and the retry both expect version 1, so exactly one succeeds.
             assert_eq!(cluster.get("/v").unwrap().0.unwrap(), "+", "{step}");
             // If the late write wins, the client cannot tell which client has changed the node.
             assert_eq!(result == Err(ErrorKind::Lost.into()), is_late_write_applied, "{step}");
@@ -88,6 +90,25 @@ async fn a_write_is_applied_once_even_if_its_lost_attempt_arrives_late() {
         results.dedup();
         assert_eq!(results, [Err(ErrorKind::Lost.into()), Ok(())]);
     }
+}
+
+#[test]
+fn a_pinned_update_is_applied_at_most_once_whatever_the_fault() {
+    explore(|cluster: Cluster| async move {
+        let client = cluster.connect().await?;
+        ensure_path(&client, "/v", None).await?;
+
+        let result = append(&client, Recipe::SharedValue).await;
+
+        sleep(Duration::from_secs(120)).await;
+        let data = cluster.get("/v").unwrap().0.unwrap();
+        match result {
+            Ok(()) => assert_eq!(data, "+"),
+            Err(error) => assert!(*error.kind() == ErrorKind::Lost && data.len() <= 1, "{error}, {data:?}"),
+        }
+        assert_eq!(cluster.children("/v").unwrap(), [""; 0]);
+        Ok::<_, Error>(())
+    });
 }
 
 /// After a lost create, a client inspects the parent's `Stat` to learn the outcome. A new sibling

@@ -54,11 +54,17 @@ fn with_each_write(script: impl AsyncFn(&TestEnv, Write)) {
         run_with(
             |builder| builder.request_timeout(5 * SECOND),
             async |env| {
-                env.other_client.create(PATH, b"1").parents().await.unwrap();
+                create_changed_node(&env, PATH, "1").await;
                 script(&env, write).await;
             },
         );
     }
+}
+
+/// Creates a node at version 1. At version 0, an update's first transaction would be its pin.
+async fn create_changed_node(env: &TestEnv, path: &str, data: &str) {
+    ensure_path(&env.other_client, path, None).await.unwrap();
+    env.other_client.set_data(path, data).await.unwrap();
 }
 
 /// Loses the first transaction or its reply. Afterwards, `later` chooses the fault of each request.
@@ -117,7 +123,7 @@ fn an_applied_write_whose_reply_is_lost_is_not_applied_again() {
         env.disconnect_at_next(OpCode::Multi, Lost::Reply);
 
         assert_lost(write.run(&env.client).await);
-        assert_eq!(env.server().node(PATH).unwrap().stat.version, 1);
+        assert_eq!(env.server().node(PATH).unwrap().stat.version, 2);
     });
 }
 
@@ -158,7 +164,7 @@ fn a_failed_retry_of_a_write_that_may_be_applied_is_lost_and_names_the_later_err
     for (refusal, later) in refusals {
         for is_addition in [false, true] {
             run(async |env| {
-                env.other_client.create("/n", b"1").await.unwrap();
+                create_changed_node(&env, "/n", "1").await;
                 lose_write_and_then(&env, Lost::Reply, move |op| (op == OpCode::Multi).then_some(refusal));
                 let number = AtomicNumber::new(&env.client, "/n").unwrap().layout(NumberLayout::Decimal);
                 let number = number.effect(Effect::AtLeastOnce).retry(RetryPolicy::default().deadline(5 * SECOND));
@@ -180,6 +186,7 @@ fn a_failed_retry_of_a_write_that_may_be_applied_is_lost_and_names_the_later_err
 fn a_retry_that_declines_or_overflows_because_of_its_own_lost_write_is_lost() {
     run(async |env| {
         let number = AtomicNumber::new(&env.client, "/n").unwrap().effect(Effect::AtLeastOnce);
+        create_changed_node(&env, "/n", "").await;
         number.set(0).await.unwrap();
 
         env.disconnect_at_next(OpCode::Multi, Lost::Reply);
@@ -194,7 +201,7 @@ fn a_retry_that_declines_or_overflows_because_of_its_own_lost_write_is_lost() {
 #[test]
 fn an_error_of_the_function_after_a_lost_write_is_lost() {
     run(async |env| {
-        env.other_client.create("/n", b"old").await.unwrap();
+        create_changed_node(&env, "/n", "old").await;
         env.disconnect_at_next(OpCode::Multi, Lost::Reply);
         let is_first = Cell::new(true);
         let change = |_: Option<&Found>| {

@@ -4,10 +4,12 @@ use crate::prelude::*;
 
 const LARGE_BYTES: usize = 20_000;
 
-/// Closes the connection at each write, as a server does at a request that is too large for it.
+/// Closes the connection at each set, as a server does at a request that is too large for it.
 fn disconnect_at_writes(env: &TestEnv, count: usize) {
     let mut faults = std::iter::repeat_n(Fault::Disconnect(Lost::Request), count);
-    env.set_fault_filter(move |_, request| if request.op == OpCode::Multi { faults.next() } else { None });
+    env.set_fault_filter(
+        move |_, request| if request.entries.contains(&OpCode::SetData) { faults.next() } else { None },
+    );
 }
 
 #[test]

@@ -6,13 +6,13 @@ use crate::{prelude::*, support::receipts::turn_on_early_deletes};
 fn an_updates_receipt_is_deleted_early_only_above_the_threshold() {
     run(async |env| {
         // An exactly-once update of `/n` creates its receipt below `/n-ops`.
-        env.other_client.multi().create("/n", b"").create("/n-ops", b"").await.unwrap();
+        env.other_client.multi().create("/n", b"").create("/n-ops", b"").set_data("/n", b"", None).await.unwrap();
         let update = Update::new(&env.client, "/n").unwrap().effect(Effect::ExactlyOnce);
         let request_after_write = async || {
             let before = env.requests().len();
             update.run(|_| Change::set("new")).await.unwrap();
             env.sleep_ms(1).await;
-            // The write is the first `Multi`.
+            // Above version 0, there is no pin, so the write is the first `Multi`.
             env.requests()[before..].iter().map(|request| request.op).skip_while(|op| *op != OpCode::Multi).nth(1)
         };
 

@@ -42,7 +42,7 @@ fn an_exact_addition_is_unknown_if_its_reply_is_lost_and_its_marker_is_unreadabl
         let number = AtomicNumber::new(&env.client, "/n").unwrap().layout(NumberLayout::Decimal);
         let mut lost_reply = Some(Fault::Disconnect(Lost::Reply));
         env.set_fault_filter(move |_, request| match request.op {
-            OpCode::Multi => lost_reply.take(),
+            OpCode::Multi if request.entries.contains(&OpCode::SetData) => lost_reply.take(),
             OpCode::Exists => Some(Fault::Refuse(ErrorCode::NoAuth)),
             _ => None,
         });

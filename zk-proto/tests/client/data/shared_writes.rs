@@ -30,7 +30,9 @@ fn decimal_number(client: &Client, path: &str) -> AtomicNumber {
 async fn start_with_number(data: &str) -> (Cluster, Client, AtomicNumber) {
     let cluster = cluster_with_latency();
     let client = cluster.connect().await.unwrap();
-    client.create("/n", data.as_bytes()).await.unwrap();
+    // Above version 0, no pin precedes the write.
+    client.create("/n", b"").await.unwrap();
+    client.set_data("/n", data).await.unwrap();
     let number = decimal_number(&client, "/n");
     (cluster, client, number)
 }
@@ -48,9 +50,9 @@ fn applied(before: i64, after: i64) -> AddResult {
     Ok(Counted { before, after })
 }
 
-/// Returns how often the node's data was set, which is its version.
+/// Returns how often the node's data was set since `start_with_number`.
 fn write_count(cluster: &Cluster, path: &str) -> i32 {
-    cluster.get(path).unwrap().1.version
+    cluster.get(path).unwrap().1.version - 1
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,7 +60,8 @@ fn path_for_rule(path: &str) -> &str {
     let digits = path.bytes().rev().take_while(u8::is_ascii_digit).count();
     // A claim has the whole name of its item, and is not sequential itself.
     let is_claim = path.contains("/taken/") || path.contains("claims/");
-    if digits >= SEQUENCE_DIGITS && !is_claim { &path[..path.len() - SEQUENCE_DIGITS] } else { path }
+    let is_pin = path.contains("/_witness-");
+    if digits >= SEQUENCE_DIGITS && !is_claim && !is_pin { &path[..path.len() - SEQUENCE_DIGITS] } else { path }
 }
 
 /// Checks the client's defaults on an entry of the recipe list.
