@@ -30,11 +30,15 @@ fn decimal_number(client: &Client, path: &str) -> AtomicNumber {
 async fn start_with_number(data: &str) -> (Cluster, Client, AtomicNumber) {
     let cluster = cluster_with_latency();
     let client = cluster.connect().await.unwrap();
-    // Above version 0, no pin precedes the write.
+    let number = create_number(&client, data).await;
+    (cluster, client, number)
+}
+
+/// Creates `/n` at version 1, so that no pin precedes a write.
+async fn create_number(client: &Client, data: &str) -> AtomicNumber {
     client.create("/n", b"").await.unwrap();
     client.set_data("/n", data).await.unwrap();
-    let number = decimal_number(&client, "/n");
-    (cluster, client, number)
+    decimal_number(client, "/n")
 }
 
 fn spawn_add(number: &AtomicNumber, delta: i64) -> JoinHandle<AddResult> {
@@ -50,7 +54,7 @@ fn applied(before: i64, after: i64) -> AddResult {
     Ok(Counted { before, after })
 }
 
-/// Returns how often the node's data was set since `start_with_number`.
+/// Returns how often the node's data was set since `create_number`.
 fn write_count(cluster: &Cluster, path: &str) -> i32 {
     cluster.get(path).unwrap().1.version - 1
 }
@@ -220,8 +224,7 @@ async fn a_timed_out_addition_does_not_affect_others_in_the_same_write() {
     let cluster = cluster_with_latency();
     let builder = Builder::new("cluster").unwrap().request_timeout(Duration::from_secs(2));
     let client = cluster.connect_with(builder).await.unwrap();
-    client.create("/n", b"0").await.unwrap();
-    let number = decimal_number(&client, "/n");
+    let number = create_number(&client, "0").await;
     // A request timeout does not keep additions from sharing a write.
     assert_eq!(add_concurrently(&number, [1, 1, 1]).await.map(|added| added.is_ok()), [true; 3]);
     assert_eq!(write_count(&cluster, "/n"), 1);
