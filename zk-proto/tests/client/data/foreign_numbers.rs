@@ -86,6 +86,20 @@ fn no_write_is_computed_from_eight_digits() {
 }
 
 #[test]
+fn no_write_is_computed_from_eight_bytes_of_other_text() {
+    for text in ["1000000\n", "100000\r\n", "      42", "-1000000", "1000.000", "\t\"1000\" "] {
+        run(async |env| {
+            env.client.create("/n", text).await.unwrap();
+
+            let error = AtomicNumber::new(&env.client, "/n").unwrap().add(1).await.unwrap_err();
+
+            assert_not_a_value(&error, "which may be text");
+            assert_eq!(env.data("/n").unwrap(), text);
+        });
+    }
+}
+
+#[test]
 fn a_32_bit_counter_counts_through_numbers_that_look_like_digits() {
     run(async |env| {
         env.client.create("/n", b"0000").await.unwrap();
