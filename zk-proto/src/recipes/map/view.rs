@@ -16,12 +16,31 @@ use crate::{
 #[derive(Debug)]
 pub struct SharedMapView<T> {
     state: Arc<MapState<T>>,
-    /// Whether each entry with rejected data is an error, even if it has an older state.
+    /// Whether each entry with rejected data is an error, even if it has an older value.
     is_exact: bool,
 }
 
 /// Entries by their keys. Clones share the memory of unchanged entries.
-type Entries<T> = PersistentMap<Arc<MapEntry<T>>>;
+type Entries<T> = PersistentMap<Arc<Slot<T>>>;
+
+/// What a view has for a node with data.
+#[derive(Debug)]
+enum Slot<T> {
+    Entry(MapEntry<T>),
+    /// The codec has rejected the data, and there is no older value.
+    Invalid {
+        revision: Revision,
+        why: CodecError,
+    },
+}
+
+impl<T> Slot<T> {
+    fn revision(&self) -> Revision {
+        match self {
+            Self::Entry(MapEntry { revision, .. }) | Self::Invalid { revision, .. } => *revision,
+        }
+    }
+}
 
 #[derive(Debug)]
 struct MapState<T> {
@@ -99,16 +118,16 @@ impl<T> SharedMapView<T> {
     }
 
     /// Returns the value of an entry, or `None` if there is no entry. If the codec has
-    /// [rejected](MapEntry::rejected) newer data, this is the entry's last good state.
+    /// [rejected](MapEntry::rejected) newer data, this is the entry's last good value.
     ///
     /// # Errors
     ///
     /// * The error of the read, if the client cannot read the entry's node or one above it.
     /// * [`ErrorKind::NotAValue`](crate::client::ErrorKind::NotAValue) if the codec has rejected
-    ///   the data, and the entry has no earlier state or the view is from
+    ///   the data, and the entry has no earlier value or the view is from
     ///   [`caught_up`](super::SharedMap::caught_up).
     pub fn get(&self, key: &str) -> Result<Option<&T>, Error> {
-        Ok(self.entry(key)?.and_then(MapEntry::value))
+        Ok(self.entry(key)?.map(MapEntry::value))
     }
 
     /// Returns an entry.
@@ -122,7 +141,7 @@ impl<T> SharedMapView<T> {
     }
 
     /// Returns all entries in the order of their keys, with the errors of [`get`](Self::get) in
-    /// their places. Includes entries without a value.
+    /// their places.
     pub fn entries(&self) -> impl Iterator<Item = (&str, Result<&MapEntry<T>, Error>)> {
         let entries = self.state.entries.iter().map(|(key, entry)| (&**key, &**entry));
         self.state.unreadable.merge(entries).map(|(key, entry)| (key, entry.and_then(|entry| self.checked(key, entry))))
@@ -131,16 +150,16 @@ impl<T> SharedMapView<T> {
     /// Returns all values in the order of their keys, with the errors of [`get`](Self::get) in
     /// their places.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Result<&T, Error>)> {
-        self.entries().filter_map(|(key, entry)| Some((key, entry.map(MapEntry::value).transpose()?)))
+        self.entries().map(|(key, entry)| (key, entry.map(MapEntry::value)))
     }
 
-    fn checked<'a>(&self, key: &str, entry: &'a MapEntry<T>) -> Result<&'a MapEntry<T>, Error> {
-        match &entry.rejected {
-            Some(why) if self.is_exact || !entry.has_good_state => {
-                Err(Error::from(why.clone()).at("decode", &child(&self.state.root, key)))
-            }
-            _ => Ok(entry),
-        }
+    fn checked<'a>(&self, key: &str, slot: &'a Slot<T>) -> Result<&'a MapEntry<T>, Error> {
+        let why = match slot {
+            Slot::Entry(MapEntry { rejected: Some(why), .. }) if self.is_exact => why,
+            Slot::Entry(entry) => return Ok(entry),
+            Slot::Invalid { why, .. } => why,
+        };
+        Err(Error::from(why.clone()).at("decode", &child(&self.state.root, key)))
     }
 
     /// Returns whether the view may be outdated, for example because there is no connection, the
@@ -163,23 +182,20 @@ impl<T> SharedMapView<T> {
 /// An entry of a [`SharedMap`](super::SharedMap), as it was last read.
 #[derive(Debug)]
 pub struct MapEntry<T> {
-    value: Option<Arc<T>>,
+    value: Arc<T>,
     /// The `Stat` fields that change when the node is written or recreated.
     revision: Revision,
     rejected: Option<CodecError>,
-    /// Whether the entry has been valid, or missing from a loaded map.
-    has_good_state: bool,
 }
 
 impl<T> MapEntry<T> {
-    /// Returns the value, or the last one that the codec could read. `None` if the entry was
-    /// missing before the codec rejected its data.
-    pub fn value(&self) -> Option<&T> {
-        self.value.as_deref()
+    /// Returns the value, or the last one that the codec could read.
+    pub fn value(&self) -> &T {
+        &self.value
     }
 
     /// Returns the [`value`](Self::value) in an `Arc`.
-    pub fn shared(&self) -> Option<Arc<T>> {
+    pub fn shared(&self) -> Arc<T> {
         self.value.clone()
     }
 
@@ -220,32 +236,25 @@ impl<C: ValueCodec, F: FnMut(&str)> EntriesBuilder<'_, C, F> {
             return;
         };
         let entry = match old_entry {
-            Some(old) if old.revision == Revision::of(&node.stat) => old.clone(),
+            Some(old) if old.revision() == Revision::of(&node.stat) => old.clone(),
             _ => {
                 self.has_changed = true;
-                let last_value = old_entry.and_then(|old| old.value.clone());
-                let was_missing = || self.previous.is_loaded && self.previous.unreadable.check(key).is_ok();
-                let has_good_state = old_entry.map_or_else(was_missing, |old| old.has_good_state);
-                Arc::new(self.decode(path, node, last_value, has_good_state))
+                Arc::new(self.decode(path, node, old_entry.map(Arc::as_ref)))
             }
         };
         self.entries.insert(old_key.cloned().unwrap_or_else(|| key.into()), entry);
     }
 
-    fn decode(
-        &mut self,
-        path: &str,
-        node: &CachedNode,
-        last_value: Option<Arc<C::Value>>,
-        has_good_state: bool,
-    ) -> MapEntry<C::Value> {
+    fn decode(&mut self, path: &str, node: &CachedNode, old: Option<&Slot<C::Value>>) -> Slot<C::Value> {
         let revision = Revision::of(&node.stat);
-        match reject_on_panic(|| self.codec.read(&node.data)) {
-            Ok(value) => MapEntry { value: Some(Arc::new(value)), revision, rejected: None, has_good_state: true },
-            Err(error) => {
-                (self.on_rejected)(path);
-                MapEntry { value: last_value, revision, rejected: Some(error), has_good_state }
-            }
+        let why = match reject_on_panic(|| self.codec.read(&node.data)) {
+            Ok(value) => return Slot::Entry(MapEntry { value: Arc::new(value), revision, rejected: None }),
+            Err(why) => why,
+        };
+        (self.on_rejected)(path);
+        match old {
+            Some(Slot::Entry(old)) => Slot::Entry(MapEntry { value: old.shared(), revision, rejected: Some(why) }),
+            Some(Slot::Invalid { .. }) | None => Slot::Invalid { revision, why },
         }
     }
 }

@@ -102,30 +102,43 @@ fn a_map_loads_although_an_entry_is_rejected_and_fails_only_for_that_entry() {
 }
 
 #[test]
-fn an_entry_keeps_its_last_good_state_except_in_a_view_that_has_caught_up() {
-    for last_good in [None, Some(2)] {
-        run(async |env| {
-            let map = SharedMap::new(&env.client, "/map", Rate).unwrap();
-            map.set("other", &1).await.unwrap();
-            if let Some(rate) = last_good {
-                map.set("key", &rate).await.unwrap();
-            }
-            map.ready().await.unwrap();
+fn an_entry_keeps_its_last_good_value_except_in_a_view_that_has_caught_up() {
+    run(async |env| {
+        let map = SharedMap::new(&env.client, "/map", Rate).unwrap();
+        map.set("other", &1).await.unwrap();
+        map.set("key", &2).await.unwrap();
+        map.ready().await.unwrap();
 
-            update(&env.other_client, "/map/key", |_| Change::set("typo")).await.unwrap();
+        env.other_client.set_data("/map/key", "typo").await.unwrap();
 
-            let caught_up = map.caught_up().await.unwrap();
-            assert_not_a_value(caught_up.get("key"));
-            assert_eq!(caught_up.get("other"), Ok(Some(&1)));
-            let current = map.current().unwrap();
-            assert_eq!(current.get("key"), Ok(last_good.as_ref()));
-            assert!(current.entry("key").unwrap().unwrap().rejected().is_some());
-            for view in [&caught_up, &current] {
-                assert_not_a_value(map.compare_and_set(view, "key", &3).await);
-            }
-            assert_eq!(env.data("/map/key").unwrap(), "typo");
-        });
-    }
+        let caught_up = map.caught_up().await.unwrap();
+        assert_not_a_value(caught_up.get("key"));
+        assert_eq!(caught_up.get("other"), Ok(Some(&1)));
+        let current = map.current().unwrap();
+        assert_eq!(current.get("key"), Ok(Some(&2)));
+        assert!(current.entry("key").unwrap().unwrap().rejected().is_some());
+        for view in [&caught_up, &current] {
+            assert_not_a_value(map.compare_and_set(view, "key", &3).await);
+        }
+        assert_eq!(env.data("/map/key").unwrap(), "typo");
+    });
+}
+
+#[test]
+fn an_entry_that_has_had_no_value_is_an_error_in_a_running_process_too() {
+    run(async |env| {
+        let map = SharedMap::new(&env.client, "/map", Rate).unwrap();
+        map.set("a", &1).await.unwrap();
+        map.ready().await.unwrap();
+
+        env.client.create("/map/b", "typo").await.unwrap();
+
+        let view = map.ready().await.unwrap();
+        assert_not_a_value(view.get("b"));
+        assert_eq!(Vec::from_iter(view.iter().map(|(key, rate)| (key, rate.ok()))), [("a", Some(&1)), ("b", None)]);
+        assert_not_a_value(map.compare_and_set(&view, "b", &3).await);
+        assert_eq!(env.data("/map/b").unwrap(), "typo");
+    });
 }
 
 #[test]

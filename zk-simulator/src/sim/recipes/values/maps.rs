@@ -2,7 +2,7 @@
 //! Each view of the map must be a committed state, and views never go backwards.
 //!
 //! An entry is a node with non-empty data. Its `set_by` is that node's `mzxid`. An entry is
-//! *rejected* if the codec cannot read its data. It then keeps its last good state. If the view
+//! *rejected* if the codec cannot read its data. It then keeps its last good value. If the view
 //! knows none, the entry is an error.
 
 use zk_proto::{
@@ -42,7 +42,6 @@ workload! {
         "seen",
         "seen stale",
         "seen rejected, with an older value",
-        "seen rejected, without a value",
         "seen as an error",
         counter::ENTRY_LEFT_VIEW,
         // Writes through the map. "seeded" is `set_if_missing`.
@@ -191,10 +190,7 @@ impl Worker<MapScript> {
             match (old, new) {
                 // Both views show the same write, so there is no change to check.
                 (Some(old), Some(new)) if old.set_by == new.set_by => {}
-                (old, Some(new)) => {
-                    self.count_if(new.is_rejected && new.value.is_none(), "seen rejected, without a value");
-                    self.check_viewed_value(&format!("{MAP}/{key}"), old, new);
-                }
+                (old, Some(new)) => self.check_viewed_value(&format!("{MAP}/{key}"), old, new),
                 (Some(_), None) => self.count(counter::ENTRY_LEFT_VIEW),
                 (None, None) => {}
             }
@@ -211,9 +207,9 @@ impl Worker<MapScript> {
         let since = old.map_or(Zxid(0), |old| old.set_by);
         let was_invalid = self.oracle(|oracle| oracle.states(&path, since, oracle.last()).into_iter().any(is_invalid));
         self.require(was_invalid, || format!("the view rejects valid data: {error}"));
-        // An entry keeps its last good state, until its node is deleted or emptied.
-        let has_lost_state = old.is_some() && !self.was_ever_absent_or_empty(&path, since, self.last_committed());
-        self.require(!has_lost_state, || format!("the view has lost its last good state {old:?}: {error}"));
+        // An entry keeps its last good value, until its node is deleted or emptied.
+        let has_lost_value = old.is_some() && !self.was_ever_absent_or_empty(&path, since, self.last_committed());
+        self.require(!has_lost_value, || format!("the view has lost its last good value {old:?}: {error}"));
     }
 
     async fn write_randomly(self) {

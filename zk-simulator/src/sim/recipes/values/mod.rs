@@ -67,7 +67,7 @@ impl Seen {
     }
 
     fn of_entry(entry: &MapEntry<u64>) -> Self {
-        Self { set_by: entry.set_by(), value: entry.value().copied(), is_rejected: entry.rejected().is_some() }
+        Self { set_by: entry.set_by(), value: Some(*entry.value()), is_rejected: entry.rejected().is_some() }
     }
 }
 
