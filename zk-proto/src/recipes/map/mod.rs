@@ -24,7 +24,7 @@ use super::{
         session::{catch_up_unless_cut_off, not_loaded_error, or_client_ended},
     },
     update::{Change, Effect, Found, Update, has_changed},
-    value::{CodecError, ValueCodec, encode_over},
+    value::{CodecError, ValueCodec, encode},
 };
 use crate::{
     Bytes,
@@ -76,10 +76,9 @@ use crate::{
 ///   like an [`Update`].
 /// * **A node is deleted, or its data is emptied.** The entry disappears from the view. A write
 ///   creates it again.
-/// * **The codec cannot decode a node's data.** The entry keeps its last good state, even if that
-///   is "missing", and shows the [reason](MapEntry::rejected). An entry whose data was invalid when
-///   the map loaded is an error in its place. Other entries are not affected, and
-///   [`set`](Self::set) repairs it.
+/// * **The codec cannot decode a node's data.** The entry keeps its last good value, and shows the
+///   [reason](MapEntry::rejected). An entry that has had no value is an error in its place. Other
+///   entries are not affected, and [`set`](Self::set) repairs it.
 /// * **An ACL forbids reading a node.** Its entry, and each key below it, has that error. Whether a
 ///   write succeeds depends on the ACL.
 /// * **The map's path is missing or deleted.** The view is empty. A write creates the path.
@@ -281,8 +280,8 @@ impl<C: ValueCodec> SharedMap<C> {
     /// # Errors
     ///
     /// As [`Update::run`]; [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) when `key` is not a
-    /// valid path; [`ErrorKind::NotAValue`](crate::ErrorKind::NotAValue) when the value encodes as
-    /// [zero bytes](Self#on-the-server).
+    /// valid path; [`ErrorKind::NotAValue`](crate::ErrorKind::NotAValue) when the codec cannot
+    /// encode the value, encodes it as [zero bytes](Self#on-the-server), or could not read it back.
     ///
     #[doc = burst_docs!(conflicts)]
     pub async fn set(&self, key: &str, value: &C::Value) -> Result<Option<Stat>, Error> {
@@ -302,6 +301,7 @@ impl<C: ValueCodec> SharedMap<C> {
     /// * The entry's error in `observed`, and [`ErrorKind::NotAValue`](crate::ErrorKind::NotAValue)
     ///   if that has [rejected](MapEntry::rejected) its data. The write would undo a value that
     ///   this program has never read.
+    /// * `NotAValue` if the codec cannot [keep](ValueCodec::try_rewrite) a part of the old data.
     /// * Those of [`set`](Self::set).
     pub async fn compare_and_set(
         &self,
@@ -318,7 +318,9 @@ impl<C: ValueCodec> SharedMap<C> {
             if found.map(|found| Revision::of(&found.stat)) != expected {
                 return Ok(Change::None);
             }
-            encode_over(&*self.codec, found, value).and_then(set_entry).map_err(update.at(OPERATION))
+            encode(&*self.codec, found.map(|found| &found.data), value)
+                .and_then(set_entry)
+                .map_err(update.at(OPERATION))
         };
         update.run_as(OPERATION, attempt).await
     }
@@ -359,7 +361,7 @@ impl<C: ValueCodec> SharedMap<C> {
 
     fn prepare_set(&self, operation: &'static str, key: &str, value: &C::Value) -> Result<(Update, Change), Error> {
         let update = self.prepare_update(key).map_err(self.at(operation))?;
-        let set = self.codec.try_write(value).map_err(Error::from).and_then(set_entry).map_err(update.at(operation))?;
+        let set = encode(&*self.codec, None, value).and_then(set_entry).map_err(update.at(operation))?;
         Ok((update, set))
     }
 

@@ -13,6 +13,9 @@ pub type Settings = BTreeMap<String, Bytes>;
 ///
 /// A background task calls the codec, so it must not block or compute for long. If `read` panics
 /// there, subscribers treat the release as rejected.
+///
+/// A publisher reads its settings back first. If `read` rejects them, the call fails with
+/// [`ErrorKind::NotAValue`](crate::ErrorKind::NotAValue), and publishes nothing.
 pub trait ReleaseCodec: Send + Sync + 'static {
     /// The value.
     type Value: Send + Sync + 'static;
@@ -35,6 +38,18 @@ pub trait ReleaseCodec: Send + Sync + 'static {
     /// When the value cannot be encoded.
     fn try_write(&self, value: &Self::Value) -> Result<Settings, CodecError> {
         Ok(self.write(value))
+    }
+
+    /// Like `try_write`, for a value that was computed from the settings `old`.
+    /// [`publish_after`](super::ConfigReleases::publish_after) calls it, so that a codec can keep
+    /// what its type does not know. A codec that wraps another should pass this call on.
+    ///
+    /// # Errors
+    ///
+    /// When the value cannot be encoded, or only by losing a part of `old`.
+    fn try_rewrite(&self, old: &Settings, value: &Self::Value) -> Result<Settings, CodecError> {
+        _ = old;
+        self.try_write(value)
     }
 }
 

@@ -1,8 +1,8 @@
 //! A subscriber's snapshot of the current release.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
-use super::store::ExpectedPointer;
+use super::{codec::Settings, store::ExpectedPointer};
 use crate::{
     Zxid,
     client::Error,
@@ -17,10 +17,18 @@ use crate::{
 pub struct ReleaseView<T>(pub(super) SharedView<NamedRelease<T>>);
 
 /// A decoded release.
-#[derive(Debug)]
 pub(super) struct NamedRelease<T> {
     pub(super) name: Arc<str>,
     pub(super) value: Arc<T>,
+    /// What the value was decoded from.
+    pub(super) settings: Settings,
+}
+
+/// Omits the settings, which may have secrets that the value's `Debug` hides.
+impl<T: fmt::Debug> fmt::Debug for NamedRelease<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NamedRelease").field("name", &self.name).field("value", &self.value).finish_non_exhaustive()
+    }
 }
 
 impl<T> Clone for ReleaseView<T> {
@@ -66,6 +74,10 @@ impl<T> ReleaseView<T> {
     /// Returns the zxid that last set the pointer, or `None` if there is no pointer.
     pub fn set_by(&self) -> Option<Zxid> {
         self.0.set_by()
+    }
+
+    pub(super) fn settings(&self) -> Option<&Settings> {
+        self.0.value().map(|release| &release.settings)
     }
 
     /// Returns the condition for a write that is based on this view.

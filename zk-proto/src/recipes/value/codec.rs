@@ -36,6 +36,9 @@ use crate::client::{Error, ErrorKind};
 /// The client's driver also calls the codec, so its functions must not block or compute for long.
 /// If `read` panics there, the view treats the data as rejected.
 ///
+/// A recipe reads its data back before it writes. If `read` rejects that data, the call fails with
+/// [`ErrorKind::NotAValue`], so `Limit` also keeps a program from storing 0.
+///
 /// Implement this trait for your own format or validation, or use a built-in codec. With the
 /// feature `json`, `Json::<Settings>::new()` is a codec for any type that `serde` can serialize and
 /// deserialize. With the feature `gzip`, `Gzip::new(codec)` compresses the data of another codec.
@@ -64,13 +67,13 @@ pub trait ValueCodec: Send + Sync + 'static {
         Ok(self.write(value))
     }
 
-    /// Like `try_write`, for a value that was computed from the data `old`. `update` and
-    /// `compare_and_set` call it, so that a codec can keep what its type does not know. A codec
-    /// that wraps another should pass this call on.
+    /// Like `try_write`, for a value that was computed from the data `old`. `update`,
+    /// `compare_and_set` and `set_in` call it, so that a codec can keep what its type does not know.
+    /// A codec that wraps another should pass this call on.
     ///
     /// # Errors
     ///
-    /// When the value cannot be encoded.
+    /// When the value cannot be encoded, or only by losing a part of `old`.
     fn try_rewrite(&self, old: &Bytes, value: &Self::Value) -> Result<Bytes, CodecError> {
         _ = old;
         self.try_write(value)
@@ -87,12 +90,40 @@ impl CodecError {
     pub fn new(why: impl ToString) -> Self {
         Self(why.to_string())
     }
+
+    /// Turns an error of `read` into the reason for refusing a write.
+    pub(super) fn for_written_value(self) -> Self {
+        Self(format!("the codec could not read the new value back: {}", self.0))
+    }
 }
 
 impl From<CodecError> for Error {
     fn from(CodecError(why): CodecError) -> Self {
         ErrorKind::NotAValue(why.into()).into()
     }
+}
+
+/// Encodes a value for a write. `old` is the data that it was computed from.
+pub(in crate::recipes) fn encode<C: ValueCodec>(
+    codec: &C,
+    old: Option<&Bytes>,
+    value: &C::Value,
+) -> Result<Bytes, Error> {
+    let data = match old {
+        Some(old) => codec.try_rewrite(old, value)?,
+        None => codec.try_write(value)?,
+    };
+    if_readable(data, |data| codec.read(data))
+}
+
+/// Returns `data` if `read` accepts it. Other data would replace a good value, and keep every new
+/// process from loading.
+pub(in crate::recipes) fn if_readable<D, T>(
+    data: D,
+    read: impl FnOnce(&D) -> Result<T, CodecError>,
+) -> Result<D, Error> {
+    reject_on_panic(|| read(&data)).map_err(CodecError::for_written_value)?;
+    Ok(data)
 }
 
 /// Runs a codec in a view's task. A panic would end the task, and the view would never show the

@@ -19,6 +19,8 @@ mod foreign_numbers;
 mod handles_in_transactions;
 mod idempotent;
 mod ids;
+#[cfg(feature = "json")]
+mod json_properties;
 #[cfg(feature = "test-hooks")]
 mod lagging_servers;
 mod late_writes;
@@ -46,5 +48,7 @@ mod tree_walks;
 #[cfg(feature = "json")]
 mod unknown_fields;
 mod unnamed_acls;
+#[cfg(feature = "json")]
+mod unreadable_writes;
 #[cfg(feature = "test-hooks")]
 mod write_batcher;

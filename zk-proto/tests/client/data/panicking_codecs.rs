@@ -41,10 +41,12 @@ fn views_reject_data_on_which_their_codec_panics_and_show_the_correction() {
         let map = SharedMap::new(&env.client, "/map", PanickingCodec).unwrap();
         let releases = ConfigReleases::new(&env.client, "/releases", PanickingCodec).unwrap();
         let followed = releases.follow().unwrap();
+        let raw_value = SharedValue::new(&env.client, "/map/key", Raw).unwrap();
+        let raw_releases = ConfigReleases::new(&env.client, "/releases", RawSettings).unwrap();
 
         for (written, shown) in [("first", "first"), ("bad", "first"), ("corrected", "corrected")] {
-            value.set(&written.into()).await.unwrap();
-            releases.publish(&written.into()).await.unwrap();
+            raw_value.set(&written.into()).await.unwrap();
+            raw_releases.publish(&Settings::from([("key".into(), written.into())])).await.unwrap();
             env.sleep_ms(10).await;
 
             let (value, map, release) = (value.current().unwrap(), map.current().unwrap(), followed.current().unwrap());

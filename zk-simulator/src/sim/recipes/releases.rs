@@ -94,7 +94,11 @@ struct TestConfig {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct TestCodec;
+struct TestCodec {
+    /// Whether it accepts [`INVALID_NUMBER`], as a newer version of a program may. A client cannot
+    /// publish what its own codec rejects.
+    is_lenient: bool,
+}
 
 type Releases = ConfigReleases<TestCodec>;
 
@@ -111,7 +115,8 @@ impl ReleaseCodec for TestCodec {
             // config that is never published instead, so that `check_view` fails.
             return Ok(TestConfig { publication: 0, number: 0 });
         }
-        if first.number == INVALID_NUMBER { Err(CodecError::new("unwanted")) } else { Ok(first) }
+        let is_valid = self.is_lenient || first.number != INVALID_NUMBER;
+        if is_valid { Ok(first) } else { Err(CodecError::new("unwanted")) }
     }
 
     fn write(&self, config: &TestConfig) -> Settings {
@@ -260,7 +265,11 @@ impl Subscriber for ReleaseSubscriber<'_> {
 
 impl Worker<Publications> {
     fn releases(&self) -> Releases {
-        let releases = ConfigReleases::new(&self.client, PATH, TestCodec).expect("the path is valid");
+        self.releases_with(TestCodec { is_lenient: false })
+    }
+
+    fn releases_with(&self, codec: TestCodec) -> Releases {
+        let releases = ConfigReleases::new(&self.client, PATH, codec).expect("the path is valid");
         // `keep` is how many of the newest releases survive `prune`, which deletes old ones.
         releases.keep(self.random_between(1, 3)).batch(SETTINGS_PER_BATCH)
     }
@@ -277,8 +286,9 @@ impl Worker<Publications> {
 
     async fn catch_up(self) {
         while self.may_start_work() {
-            let releases = self.releases();
-            let followed = releases.follow().expect("the path is valid");
+            let releases = self.releases_with(TestCodec { is_lenient: true });
+            let strict = ConfigReleases::new(&self.client, PATH, TestCodec { is_lenient: false });
+            let followed = strict.and_then(|strict| strict.follow()).expect("the path is valid");
             self.catch_up_repeatedly(
                 PATH,
                 async || self.publish(&releases).await,
@@ -364,7 +374,7 @@ impl Worker<Publications> {
     }
 
     async fn make_random_call(&self, followed: &FollowedRelease<TestConfig>) {
-        let releases = self.releases();
+        let releases = self.releases_with(TestCodec { is_lenient: true });
         let _hang_guard = self.detect_hang("to write releases");
         match self.random_below(20) {
             0 => self.maybe_delete_setting(followed).await,

@@ -1,13 +1,21 @@
-//! Values as JSON.
+//! Values as JSON. `rewrite` writes a changed value into the text that it was read from.
 
-use alloc::borrow::Cow;
+mod optional_floats;
+mod patch;
+mod rewrite;
+mod tree;
+mod unknown_fields;
+mod usage;
+
+use alloc::{borrow::Cow, collections::BTreeMap};
 use core::{fmt, marker::PhantomData};
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Error, Map, Value};
+use serde_json::{Error, Map, Value, value::RawValue};
 
-use super::{CodecError, ValueCodec, codec::is_gzip, unknown_fields};
+use self::rewrite::rewrite;
+use super::{CodecError, ValueCodec, codec::is_gzip};
 use crate::recipes::{
     release::{ReleaseCodec, Settings},
     support::json_error::redacted,
@@ -21,16 +29,10 @@ use crate::recipes::{
 /// only `Deserialize`, use [`FromJson`].
 ///
 /// `ConfigReleases` publishes a configuration as a *release*, a map of named *settings*. Each field
-/// of the value becomes one setting. JSON has no infinity and no NaN: they are written as `null`,
-/// and cannot be read back.
+/// of the value becomes one setting.
 ///
-/// [`update`](super::SharedValue::update) and `compare_and_set` keep the stored fields that the
-/// type does not have, such as those of a newer version of the program. `set` replaces everything,
-/// so use it to remove a field. An object keeps them even if the update assigns a new one.
-///
-/// A changed element of a list is recognized by its first field, such as its name or id. If that
-/// field changes, the element keeps its unknown fields only if nothing else in the list has
-/// changed.
+/// JSON has no infinity and no NaN, so a recipe's write of one fails with
+/// [`NotAValue`](crate::client::ErrorKind::NotAValue).
 ///
 /// ```
 /// use serde::{Deserialize, Serialize};
@@ -51,6 +53,37 @@ use crate::recipes::{
 /// # Ok(())
 /// # }
 /// ```
+///
+/// # What an update changes
+///
+/// [`update`](super::SharedValue::update), `compare_and_set`, `set_in` after `get_in`, and
+/// [`publish_after`](crate::recipes::ConfigReleases::publish_after) write only what the program has
+/// changed. The rest keeps its stored text, and gains no default. `set` and `publish` replace
+/// everything, so use them to remove a field that the type no longer writes.
+///
+/// A stored field that the type does not have, such as one of a newer version of the program, is
+/// *unknown*. It stays with its object, and is removed with it. The key identifies an object, even
+/// if the update assigns a new one, or another variant that only adds or only omits fields. In a
+/// list, only the unchanged value identifies an element.
+///
+/// A write fails with [`NotAValue`](crate::client::ErrorKind::NotAValue), and names the unknown
+/// field, if it would:
+///
+/// * change or replace a list element that has one, or remove one of several elements that differ
+///   only in such fields;
+/// * both remove a known field from an object that has one and add another, as a change of the
+///   variant does;
+/// * move an object that has one to another key or list, or overwrite the field.
+///
+/// Then add the field to the type, or remove the old object in a write of its own. Adding, removing
+/// and reordering elements work as usual.
+///
+/// A changed list element is written anew, and a set may be written in another order. If the
+/// program changes a field that is stored under an alias, or a map key that is spelled differently,
+/// the old value shows which stored name is meant. If it does not, that object gets all of its
+/// fields as the type writes them, and the write fails if a renamed one contains an unknown field.
+/// Inside flattened fields, and enums with an internal tag or none, the codec recognizes only about
+/// a dozen such names. It treats further ones as unknown fields.
 pub struct Json<T>(PhantomData<fn() -> T>);
 
 impl<T> Json<T> {
@@ -90,19 +123,20 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ValueCodec for Jso
     /// # Panics
     ///
     /// When the value cannot be written as JSON: its `Serialize` fails, or it contains a map with
-    /// keys that are not strings. Recipes use [`try_write`](ValueCodec::try_write).
+    /// keys that are not strings, or an `Option` with an infinity or a NaN. Recipes use
+    /// [`try_write`](ValueCodec::try_write).
     fn write(&self, value: &T) -> Bytes {
         ValueCodec::try_write(self, value).expect("the value can be written as JSON")
     }
 
     fn try_write(&self, value: &T) -> Result<Bytes, CodecError> {
-        serde_json::to_vec(value).map(Bytes::from).map_err(redacted_error)
+        to_text(value).map(Bytes::from)
     }
 
     fn try_rewrite(&self, old: &Bytes, value: &T) -> Result<Bytes, CodecError> {
-        let new = serde_json::to_string(value).map_err(redacted_error)?;
-        let merged = to_utf8(old).ok().and_then(|old| unknown_fields::keep::<T>(&old, &new));
-        Ok(merged.unwrap_or(new).into())
+        let new = to_text(value)?;
+        let Ok(old) = to_utf8(old) else { return Ok(new.into()) };
+        rewrite::<T>(&old, &new).map(Bytes::from)
     }
 }
 
@@ -123,19 +157,45 @@ impl<T: Serialize + DeserializeOwned + Send + Sync + 'static> ReleaseCodec for J
 
     /// # Panics
     ///
-    /// When the value is not an object in JSON. Recipes use [`try_write`](ReleaseCodec::try_write).
+    /// When the value cannot be written as an object in JSON. Recipes use
+    /// [`try_write`](ReleaseCodec::try_write).
     fn write(&self, value: &T) -> Settings {
         ReleaseCodec::try_write(self, value).expect("the value is an object in JSON")
     }
 
     fn try_write(&self, value: &T) -> Result<Settings, CodecError> {
+        optional_floats::check(value).map_err(redacted_error)?;
         match serde_json::to_value(value).map_err(redacted_error)? {
             Value::Object(fields) => {
                 Ok(fields.into_iter().map(|(key, value)| (key, value.to_string().into())).collect())
             }
-            _ => Err(CodecError::new("a release needs a value with fields")),
+            _ => Err(no_fields()),
         }
     }
+
+    fn try_rewrite(&self, old: &Settings, value: &T) -> Result<Settings, CodecError> {
+        let Some(old) = to_object(old) else { return ReleaseCodec::try_write(self, value) };
+        let text = rewrite::<T>(&old, &to_text(value)?)?;
+        let settings: BTreeMap<String, &RawValue> = serde_json::from_str(&text).map_err(|_| no_fields())?;
+        Ok(settings.into_iter().map(|(key, value)| (key, value.get().to_owned().into())).collect())
+    }
+}
+
+fn to_text(value: &impl Serialize) -> Result<String, CodecError> {
+    optional_floats::check(value).and_then(|()| serde_json::to_string(value)).map_err(redacted_error)
+}
+
+/// Returns the settings as the fields of an object, or `None` if one of them is not JSON.
+fn to_object(settings: &Settings) -> Option<String> {
+    let field = |(key, data): (&String, &Bytes)| {
+        let value = RawValue::from_string(to_utf8(data).ok()?.into_owned()).ok()?;
+        Some((key.clone(), value))
+    };
+    serde_json::to_string(&settings.iter().map(field).collect::<Option<BTreeMap<_, _>>>()?).ok()
+}
+
+fn no_fields() -> CodecError {
+    CodecError::new("a release needs a value with fields")
 }
 
 /// Reads values as [`Json`] does, but needs only `Deserialize`. Use it for nodes that other
@@ -214,8 +274,6 @@ fn redacted_error(error: Error) -> CodecError {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use serde::Deserialize;
 
     use super::*;
