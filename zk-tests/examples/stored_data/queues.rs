@@ -120,7 +120,7 @@ fn work_queue(process: &Process, queue: &WorkQueue, free_items: &[&str]) {
 fn id_queue(process: &Process) -> Fallible {
     let queue = IdQueue::new(&process.client, "/id-queue")?;
     let write = async {
-        for id in ["dead", "claimed", "orders/7", "free"] {
+        for id in ["dead", "claimed", "orders_7", "free"] {
             queue.put(id, b"data").await?;
         }
         queue.take().await?.divert().await?;
@@ -128,7 +128,7 @@ fn id_queue(process: &Process) -> Fallible {
     };
     process.case(queue.path(), write, async {
         assert_eq!(queue.remove("claimed").await?, 0);
-        assert_eq!(queue.remove("orders/7").await?, 1);
+        assert_eq!(queue.remove("orders_7").await?, 1);
         for (queue, id) in [(&queue, "free"), (&queue.dead_letters(), "dead")] {
             let delivery = queue.try_take().await?.ok_or("an item is missing")?;
             assert_eq!((delivery.item().key(), text(delivery.item()).as_str()), (Some(id), "data"));

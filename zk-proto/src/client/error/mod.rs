@@ -119,6 +119,7 @@ impl Error {
             ErrorKind::NotAcquired { .. }
             | ErrorKind::OpenNode(_)
             | ErrorKind::ForeignContender { .. }
+            | ErrorKind::ForeignItem { .. }
             | ErrorKind::Declined
             | ErrorKind::GaveUp
             | ErrorKind::QueueFull
@@ -200,6 +201,7 @@ impl Error {
             #[cfg(feature = "recipes")]
             ErrorKind::OpenNode(_)
             | ErrorKind::ForeignContender { .. }
+            | ErrorKind::ForeignItem { .. }
             | ErrorKind::Declined
             | ErrorKind::NotHeld
             | ErrorKind::Overflow

@@ -4,12 +4,12 @@ use core::time::Duration;
 
 use super::{
     WhenFull,
-    entries::name_format::escape_id,
     work::{Delivery, WorkQueue},
 };
 use crate::{
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     record::Acl,
+    request::InvalidRequest,
 };
 
 /// A [`WorkQueue`] in which each item has an id. An item can be removed by its id until a worker
@@ -37,10 +37,8 @@ use crate::{
 ///
 /// # Compatibility
 ///
-/// Entries are named `queue-|<id>|<number>`, and their data is in Curator's item format. Each `/`
-/// or `|` in an id is stored as `_`, so `a/b`, `a|b` and `a_b` are the same id.
-///
-/// Curator's `remove` expects an id as it is written in the node's name, with `_` for `/`.
+/// Entries are named `queue-|<id>|<number>`, and their data is in Curator's item format. So an id
+/// cannot contain `/` or `|`. Curator stores each of them as `_`: pass its ids in that form.
 #[doc(alias = "DistributedIdQueue")]
 #[derive(Clone, Debug)]
 pub struct IdQueue(WorkQueue);
@@ -50,7 +48,7 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if `path` is not a valid path.
+    /// [`ErrorKind::Invalid`] if `path` is not a valid path.
     pub fn new(client: &Client, path: &str) -> Result<Self, Error> {
         WorkQueue::for_id_queue(client, path).map(Self)
     }
@@ -59,7 +57,7 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// [`ErrorKind::Invalid`](crate::ErrorKind::Invalid) if `path` is not a valid path.
+    /// [`ErrorKind::Invalid`] if `path` is not a valid path.
     pub fn claims_below(self, path: &str) -> Result<Self, Error> {
         self.0.claims_below(path).map(Self)
     }
@@ -113,9 +111,10 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// As [`WorkQueue::put`].
+    /// As [`WorkQueue::put`], and [`ErrorKind::Invalid`] if `id` contains `/` or `|`.
     #[doc(alias = "push")]
     pub async fn put(&self, id: &str, data: &[u8]) -> Result<(), Error> {
+        validate_id(id).map_err(self.0.at("IdQueue::put"))?;
         self.0.put_with_id(id, data).await.map_err(self.0.at("IdQueue::put"))
     }
 
@@ -125,15 +124,16 @@ impl IdQueue {
     /// # Errors
     ///
     /// When the client has ended, or the server refuses a request. Some items may have been removed
-    /// by then.
+    /// by then. [`ErrorKind::Invalid`] if `id` contains `/` or `|`.
     ///
     #[doc = burst_docs!(takes)]
     pub async fn remove(&self, id: &str) -> Result<usize, Error> {
-        self.0.remove(&escape_id(id)).await.map_err(self.0.at("IdQueue::remove"))
+        validate_id(id).map_err(self.0.at("IdQueue::remove"))?;
+        self.0.remove(id).await.map_err(self.0.at("IdQueue::remove"))
     }
 
     /// Waits for a free item and claims it: see [`WorkQueue::take`].
-    /// [`Item::key`](super::Item::key) returns the item's id, as stored in the node's name.
+    /// [`Item::key`](super::Item::key) returns the item's id.
     ///
     /// # Errors
     ///
@@ -148,7 +148,7 @@ impl IdQueue {
     ///
     /// # Errors
     ///
-    /// As [`WorkQueue::take`].
+    /// As [`WorkQueue::take_timeout`].
     ///
     #[doc = burst_docs!(takes)]
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, Error> {
@@ -183,4 +183,12 @@ impl IdQueue {
     pub async fn is_empty(&self) -> Result<bool, Error> {
         self.0.is_empty().await.map_err(self.0.at("IdQueue::is_empty"))
     }
+}
+
+/// In an entry's name, `/` would end the name, and `|` the id.
+fn validate_id(id: &str) -> Result<(), Error> {
+    if id.contains(['/', '|']) {
+        return Err(ErrorKind::Invalid(Box::new(InvalidRequest::ItemId(id.into()))).into());
+    }
+    Ok(())
 }

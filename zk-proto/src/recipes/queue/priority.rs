@@ -73,8 +73,8 @@ impl PriorityQueue {
         Ok(Self { store: Store::new(client, path, NameFormat::NativePriority)?, options: TakeOptions::new() })
     }
 
-    /// Sets the layout, which determines the names of the nodes. The queue ignores nodes whose
-    /// names do not match the layout.
+    /// Sets the layout, which determines the names of the nodes. All producers and consumers of
+    /// a queue need the same one.
     pub fn layout(mut self, layout: PriorityLayout) -> Self {
         let name_format = match layout {
             PriorityLayout::Native => NameFormat::NativePriority,

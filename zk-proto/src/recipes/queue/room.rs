@@ -1,8 +1,9 @@
 //! Makes a producer respect the size limit of a queue.
 //!
 //! The limit counts only entries. If `/mail` has 99 entries and a foreign child such as
-//! `/mail/config`, a limit of 100 leaves room for one more. A producer can wait for room in two
-//! ways:
+//! `/mail/config`, a limit of 100 leaves room for one more. A put counts the entries, and asks
+//! for one of the client's [slots](super::slots). If it has to wait, a background task watches the
+//! queue for it, in one of two ways:
 //!
 //! * *By list:* it lists the children, which also sets a one-shot watch, and counts the entries.
 //!   This is expensive for a long queue, because each take wakes every waiting producer.
@@ -11,11 +12,14 @@
 //!   That count rarely changes, so an occasional list is enough to refresh it.
 
 use core::time::Duration;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
-use super::entries::{
-    item::WhenFull,
-    store::{ForeignCount, Store, TIMED_OUT_UNAPPLIED, WatchedChildren, in_one_session, num_children},
+use super::{
+    entries::{
+        item::WhenFull,
+        store::{ForeignCount, Store, TIMED_OUT_UNAPPLIED, WatchedChildren, in_one_session, num_children},
+    },
+    slots::{Admission, Count, Slot, Slots},
 };
 use crate::{
     client::{Error, ErrorKind, Watcher},
@@ -23,7 +27,7 @@ use crate::{
     recipes::support::{
         futures::{FutureExt, first},
         recheck::next_answered_check,
-        session::retry_in_session,
+        session::{client_ended_error, retry_in_session, wait_for_close},
     },
     record::Stat,
 };
@@ -36,39 +40,89 @@ const MAX_LIMIT_FOR_LISTING: usize = 20;
 /// count can be too high or too low.
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
 
+/// How long a put that may not wait for room waits for the client's earlier puts, if the room
+/// depends on them. Their replies precede that of its count, so they normally finish at once. But a
+/// put whose future is not polled never does.
+const WAIT_FOR_EARLIER_PUTS: Duration = Duration::from_secs(1);
+
 impl Store {
-    /// Waits until there is room. Returns false when the queue is full and the caller does not want
-    /// to wait.
-    pub(super) async fn wait_for_room(&self) -> Result<bool, Error> {
-        let Some((limit, when_full)) = self.limit else { return Ok(true) };
-        let may_wait = when_full == WhenFull::Wait;
-        let waits_by_stat = may_wait && limit > MAX_LIMIT_FOR_LISTING;
-        let check_room = async {
-            if waits_by_stat {
-                self.has_room_by_stat(self.stat().await?, limit).await
-            } else {
-                // A stale foreign count could make the queue look full, and fail a producer that
-                // does not wait. So count afresh, which is also cheap if the limit is small.
-                self.has_fewer_entries_than(limit).await
-            }
-        };
-        // The request timeout applies only to this first check. The item has not been sent yet, so
-        // a timeout is reported as not applied.
-        let has_room = match self.client.with_request_timeout(check_room).await {
+    /// Gets room for a put of this many `entries`. The put must keep the slot until it has its
+    /// result. Returns `None` if the queue has no limit.
+    pub(super) async fn reserve_room(&self, entries: usize) -> Result<Option<Slot>, Error> {
+        let Some((limit, when_full)) = self.limit else { return Ok(None) };
+        let slots = Slots::of_queue(&self.client, &self.path, limit);
+        // The request timeout does not apply to the wait for room. The item has not been sent yet,
+        // so a timeout is reported as not applied.
+        let slot = match self.client.with_request_timeout(self.try_reserve(&slots, entries, when_full)).await {
             Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED.into()),
             result => result?,
         };
-        if has_room || !may_wait {
-            return Ok(has_room);
+        match (slot, when_full) {
+            (Some(slot), _) => Ok(Some(slot)),
+            (None, WhenFull::Refuse) => Err(ErrorKind::QueueFull.into()),
+            (None, WhenFull::Wait) => {
+                slots.wait_in_line(&self.client, entries, || self.spawn_line_task(slots.clone())).await.map(Some)
+            }
         }
+    }
+
+    /// Returns `None` if the queue is full.
+    async fn try_reserve(
+        &self,
+        slots: &Arc<Slots>,
+        entries: usize,
+        when_full: WhenFull,
+    ) -> Result<Option<Slot>, Error> {
         loop {
-            let watcher = if waits_by_stat { self.add_persistent_watch().await? } else { None };
-            let has_room = match watcher {
-                Some(watcher) => self.wait_by_stat(watcher, limit).await?,
-                None => self.wait_by_list(limit).await?,
+            let count = if when_full == WhenFull::Wait && slots.limit() > MAX_LIMIT_FOR_LISTING {
+                self.count_by_stat(slots).await?
+            } else {
+                // A stale foreign count could make the queue look full, and fail a producer that
+                // does not wait. So count afresh, which is also cheap if the limit is small.
+                self.count_afresh(slots).await?
             };
-            if has_room {
-                return Ok(true);
+            match (slots.admit(count, entries), when_full) {
+                (Admission::Admitted(slot), _) => return Ok(Some(slot)),
+                (Admission::Full, _) | (Admission::Uncertain, WhenFull::Wait) => return Ok(None),
+                (Admission::Uncertain, WhenFull::Refuse) => first! {
+                    () = slots.earlier_puts_finished(count.before) => {},
+                    slept = self.client.sleep(WAIT_FOR_EARLIER_PUTS) => return slept.map(|()| None),
+                },
+            }
+        }
+    }
+
+    /// Starts the task that admits the waiting puts. If one of them watched the queue itself, the
+    /// others would hang whenever its caller stopped polling it.
+    fn spawn_line_task(&self, slots: Arc<Slots>) {
+        // The task must not keep the session open, so it shares neither the client nor the cache.
+        let mut store = self.with_path_and_format(self.path.clone(), self.name_format);
+        store.foreign_count = self.foreign_count.clone();
+        self.client.spawn(move |client| {
+            store.client = (*client).clone();
+            async move {
+                let served = first! {
+                    () = slots.line_abandoned() => Ok(()),
+                    () = wait_for_close(&store.client) => Err(client_ended_error(&store.client)),
+                    served = store.serve_line(&slots) => served,
+                };
+                if let Err(error) = served {
+                    slots.fail_waiting(error);
+                }
+            }
+        });
+    }
+
+    /// Counts the entries after each change, until it has admitted all waiting puts.
+    async fn serve_line(&self, slots: &Slots) -> Result<(), Error> {
+        loop {
+            let watcher = if slots.limit() > MAX_LIMIT_FOR_LISTING { self.add_persistent_watch().await? } else { None };
+            let has_waiters = match watcher {
+                Some(watcher) => self.admit_by_stat(watcher, slots).await?,
+                None => self.admit_by_list(slots).await?,
+            };
+            if !has_waiters {
+                return Ok(());
             }
         }
     }
@@ -87,63 +141,84 @@ impl Store {
         }
     }
 
-    /// Reads the `Stat` after each change. Returns true when there is room, and false when the
-    /// watch has ended.
-    async fn wait_by_stat(&self, mut watcher: Watcher, limit: usize) -> Result<bool, Error> {
-        let mut stat = self.stat().await?;
-        while !self.has_room_by_stat(stat, limit).await? {
-            stat = first! {
+    /// Reads the `Stat` after each change, until the watch ends. Returns whether puts still wait.
+    async fn admit_by_stat(&self, mut watcher: Watcher, slots: &Slots) -> Result<bool, Error> {
+        let mut count = self.count_by_stat(slots).await?;
+        while slots.admit_waiting(count) {
+            count = first! {
                 event = watcher.changed() => {
                     if event.is_err() {
-                        return Ok(false);
+                        return Ok(true);
                     }
                     // Skip the other events that have arrived: one read covers all of them.
                     while let Some(Ok(_)) = watcher.changed().now_or_never() {}
-                    self.stat().await?
+                    self.count_by_stat(slots).await?
                 },
+                () = slots.any_put_finished(count.before) => self.count_by_stat(slots).await?,
                 // A server drops the event if an ACL denies reading the node at that moment. So
-                // also poll the `Stat` periodically.
-                checked = next_answered_check(&self.client, &self.path) => checked?,
+                // also poll the `Stat` periodically. No put has finished since the last count.
+                checked = next_answered_check(&self.client, &self.path) => {
+                    Count { entries: self.entries_by_stat(checked?, slots.limit()).await?, ..count }
+                },
             };
         }
-        Ok(true)
+        Ok(false)
     }
 
-    /// Lists and watches the queue. If it is full, waits for the next change. Returns true if there
-    /// is certainly room.
-    async fn wait_by_list(&self, limit: usize) -> Result<bool, Error> {
+    /// Lists and watches the queue. If puts still wait then, waits for the next change and returns
+    /// true.
+    async fn admit_by_list(&self, slots: &Slots) -> Result<bool, Error> {
+        let before = slots.totals();
         let listed = in_one_session(&self.client, |session| self.list_and_watch(session, &self.path));
         let (_session, WatchedChildren { names, mut watcher }) = listed.await?;
-        if self.count_entries(&names) < limit {
-            return Ok(true);
-        }
+        let count = Count { entries: self.count_entries(&names), before };
         drop(names);
-        // Ignore the error: if the session has ended, the queue must be checked again too.
-        _ = watcher.changed().await;
+        if !slots.admit_waiting(count) {
+            return Ok(false);
+        }
+        first! {
+            // Ignore the error: if the session has ended, the queue must be checked again too.
+            _ = watcher.changed() => {},
+            () = slots.any_put_finished(before) => {},
+        }
         // A `Stat` is cheaper than another list, but counts foreign children too. If those make the
         // queue look full, the next call's list finds the room.
-        Ok(num_children(self.stat().await?) < limit)
+        let before = slots.totals();
+        Ok(slots.admit_waiting(Count { entries: num_children(self.stat().await?), before }))
     }
 
-    /// Returns whether a queue with this `Stat` has fewer entries than `limit`. Lists the queue if
-    /// that depends on the foreign children and their cached count is out of date.
-    async fn has_room_by_stat(&self, stat: Option<Stat>, limit: usize) -> Result<bool, Error> {
-        let children = num_children(stat);
-        let Some(Stat { pzxid, .. }) = stat else { return Ok(true) };
-        if children < limit {
-            return Ok(true);
+    /// Counts the entries. Counts all children instead, without a list, if they are below the limit.
+    async fn count_afresh(&self, slots: &Slots) -> Result<Count, Error> {
+        let before = slots.totals();
+        let children = num_children(self.stat().await?);
+        if children < slots.limit() {
+            return Ok(Count { entries: children, before });
         }
+        let before = slots.totals();
+        Ok(Count { entries: self.count_or_estimate(children).await?.entries, before })
+    }
+
+    async fn count_by_stat(&self, slots: &Slots) -> Result<Count, Error> {
+        let before = slots.totals();
+        let stat = self.stat().await?;
+        Ok(Count { entries: self.entries_by_stat(stat, slots.limit()).await?, before })
+    }
+
+    /// Returns the entries of a queue with this `Stat`, or all its children if they are fewer than
+    /// `limit`. Lists the queue if the cached count of foreign children is needed and out of date.
+    async fn entries_by_stat(&self, stat: Option<Stat>, limit: usize) -> Result<usize, Error> {
+        let children = num_children(stat);
+        let Some(Stat { pzxid, .. }) = stat.filter(|_| children >= limit) else { return Ok(children) };
         let lock_count = || self.foreign_count.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.client.driver_time();
         // Reuse the cached count if no child has changed since (same `pzxid`), or if it is recent.
         let reusable = lock_count()
             .filter(|known| known.pzxid == pzxid || now.saturating_since(known.counted_at) < RECOUNT_INTERVAL);
         if let Some(foreign) = reusable {
-            let entries = children.saturating_sub(foreign.children);
-            return Ok(entries < limit);
+            return Ok(children.saturating_sub(foreign.children));
         }
         let counts = self.count_or_estimate(children).await?;
         *lock_count() = Some(ForeignCount { children: counts.foreign, pzxid, counted_at: now });
-        Ok(counts.entries < limit)
+        Ok(counts.entries)
     }
 }

@@ -2,11 +2,13 @@
 
 mod ack_with;
 mod aged_paths;
+mod any_queue;
 #[cfg(feature = "test-hooks")]
 mod busy_queues;
 mod cached_lists;
 mod claim_requests;
 mod closing;
+mod concurrent_puts;
 #[cfg(feature = "test-hooks")]
 mod counted_jobs;
 #[cfg(feature = "test-hooks")]
@@ -18,9 +20,12 @@ mod diverted_items;
 mod dropped_takes;
 #[cfg(feature = "test-hooks")]
 mod edge_cases;
+mod failed_items;
 mod faults;
+mod foreign_items;
 #[cfg(feature = "test-hooks")]
 mod full_queues;
+mod ids;
 #[cfg(feature = "test-hooks")]
 mod keeper;
 mod late_writes;
@@ -35,6 +40,8 @@ mod refusals;
 mod request_timeout;
 mod returned_items;
 mod setter_order;
+mod time_limits;
+mod unused_queues;
 #[cfg(feature = "test-hooks")]
 mod waiting_workers;
 mod withheld_events;

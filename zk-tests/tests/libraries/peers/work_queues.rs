@@ -188,13 +188,13 @@ fn items_with_ids_are_removed_by_either_side_unless_they_are_claimed() {
     curator.request("id open /queue /claims");
     // The last two arguments are the item's data and its id.
     curator.request("id put /queue one first/id");
-    block_on(queue.put("second/id", b"two")).unwrap();
+    block_on(queue.put("second_id", b"two")).unwrap();
     curator.request("id put /queue three third");
     assert_eq!(block_on(queue.remove("third")).unwrap(), 1);
 
     let one = block_on(queue.take()).unwrap();
     assert_eq!(item_text(&one).as_str(), "one");
-    // A put replaces each slash in the id with an underscore. Curator's `remove` does not, so it
+    // Curator's put replaces each slash in the id with an underscore. Its `remove` does not, so it
     // must be given the replaced id.
     assert_eq!(one.item().key(), Some("first_id"));
     // The answer is the number of removed items.

@@ -6,6 +6,8 @@
 //! * [`item`] is an entry that was read, with its data.
 //! * [`list_cache`] caches the child list of a long queue from one take to the next.
 //! * [`random`] spreads competing consumers over the first entries.
+//! * [`failed`] lets a consumer get past an entry that it cannot take.
+//! * [`foreign`] finds the items of another queue or layout.
 //!
 //! Five modules support writes:
 //!
@@ -16,7 +18,9 @@
 //! * [`acl`] chooses the ACL of an item that is moved or put back.
 
 pub(super) mod acl;
+pub(super) mod failed;
 pub(super) mod fence;
+pub(super) mod foreign;
 pub(super) mod item;
 pub(super) mod list_cache;
 pub(super) mod name_format;

@@ -9,7 +9,7 @@ use super::{
     Delivery, WorkQueue,
     claim::{ClaimOutcome, ClaimTarget, Strategy},
 };
-use crate::{SessionId, client::Error, recipes::lock::LockGuard};
+use crate::{SessionId, client::Error, path, recipes::lock::LockGuard};
 
 impl WorkQueue {
     /// Claims the entry `name`. Returns `None` if another worker was faster, or the entry is gone.
@@ -48,6 +48,7 @@ impl WorkQueue {
             self.move_to_dead_letters(delivery).await?;
             return Ok(None);
         }
+        self.store.note_success(delivery.item());
         Ok(Some(delivery))
     }
 
@@ -102,7 +103,10 @@ impl WorkQueue {
     }
 
     pub(super) async fn move_to_dead_letters(&self, delivery: Delivery) -> Result<(), Error> {
+        let name = path::name(delivery.item().path()).to_owned();
         // Any `Ok` outcome will do: in each case, this worker no longer has the item.
-        delivery.divert_without_timeout().await.map(drop)
+        let moved = delivery.divert_without_timeout().await.map(drop);
+        // Whatever the cause, the other items can still be delivered.
+        moved.inspect_err(|_| self.store.note_failed_entry(&name))
     }
 }

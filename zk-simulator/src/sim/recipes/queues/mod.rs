@@ -71,8 +71,9 @@ const SEQUENCE_DIGITS: usize = 10;
 /// How a take has ended, unless it has failed.
 enum TakeOutcome<T> {
     Got(T),
-    /// An `Attempt::Try` found no item.
+    /// The call has returned `None`, which says that it has found no free item.
     NoItem,
+    /// An `Attempt::Timeout` has given up in an outage.
     TimedOut,
     /// The call was dropped: for `Attempt::Cancel`, or because the run has ended.
     Cancelled,
@@ -150,6 +151,10 @@ impl Processes {
             }
             return Ok(TakeOutcome::Cancelled);
         };
+        let is_timed_out = result.as_ref().is_err_and(|error| matches!(error.kind(), ErrorKind::TimedOut { .. }));
+        if is_timed_out && matches!(attempt, Attempt::Timeout(_)) && !task.client.state().is_connected() {
+            return Ok(TakeOutcome::TimedOut);
+        }
         match (result?, attempt) {
             (Some(item), Attempt::Try) => {
                 task.count(counter::TRY_SUCCEEDED);
@@ -162,7 +167,7 @@ impl Processes {
             }
             (None, _) => {
                 task.count(counter::TIMED_OUT);
-                Ok(TakeOutcome::TimedOut)
+                Ok(TakeOutcome::NoItem)
             }
         }
     }

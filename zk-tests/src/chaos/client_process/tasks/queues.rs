@@ -125,6 +125,8 @@ fn should_stop(client: &RecordedClient, found_item: Result<bool, Error>) -> bool
         Ok(found_item) => client.phase() >= Phase::Finish && !found_item,
         // This error may mean that only a session has ended, which the client then replaces.
         Err(error) if matches!(error.kind(), ErrorKind::Ended { .. }) => client.has_ended(),
+        // An outage has outlasted the take's limit.
+        Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => false,
         Err(error) => {
             client.report_violation(format!("taking an item from the queue failed: {error}"));
             client.phase() >= Phase::Finish
