@@ -235,8 +235,9 @@ pub enum ErrorKind {
         /// The path of that contender's node.
         node: Box<str>,
     },
-    /// A take has found no item of its own, but one of another kind of queue or another layout, which
-    /// it would never take. Use the same queue and layout as the producer, or give each its own path.
+    /// A take has found no item of its own, but one of another kind of queue or another layout,
+    /// which it would never take. Use the same queue and layout as the producer, or give each its
+    /// own path.
     #[cfg(feature = "recipes")]
     #[error("{node:?} is an item of another queue or layout ({recognized_by}): use that, or another path")]
     #[non_exhaustive]

@@ -187,7 +187,8 @@ impl Store {
         Ok(slots.admit_waiting(Count { entries: num_children(self.stat().await?), before }))
     }
 
-    /// Counts the entries. Counts all children instead, without a list, if they are below the limit.
+    /// Counts the entries. Counts all children instead, without a list, if they are below the
+    /// limit.
     async fn count_afresh(&self, slots: &Slots) -> Result<Count, Error> {
         let before = slots.totals();
         let children = num_children(self.stat().await?);

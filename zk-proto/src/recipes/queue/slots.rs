@@ -1,13 +1,14 @@
 //! Counts one client's puts into a queue with a limit, so that together they respect it.
 //!
-//! A count of the server's entries misses the puts that are in flight. So a put first gets a *slot*,
-//! which it keeps until it has its result. The client admits a put only if the counted entries, and
-//! the slots that the count may have missed, are below the limit.
+//! A count of the server's entries misses the puts that are in flight. So a put first gets a
+//! *slot*, which it keeps until it has its result. The client admits a put only if the counted
+//! entries, and the slots that the count may have missed, are below the limit.
 //!
 //! A session's requests execute in order. So a count includes every put that had finished when the
 //! count was requested, and none that was admitted later. It may or may not include the others.
 //!
-//! Puts that wait for room stand in a *line*. One background task watches the queue for all of them.
+//! Puts that wait for room stand in a *line*. One background task watches the queue for all of
+//! them.
 
 use std::{
     collections::BTreeMap,
@@ -146,8 +147,8 @@ impl Slots {
         Ok(slot)
     }
 
-    /// Admits the waiting puts for which there is room. Returns whether any are left. If none is, the
-    /// task must end.
+    /// Admits the waiting puts for which there is room. Returns whether any are left. If none is,
+    /// the task must end.
     pub(super) fn admit_waiting(&self, count: Count) -> bool {
         self.answer_while(&Ok(()), |totals| count.at_most(totals) < self.limit() as u64)
     }

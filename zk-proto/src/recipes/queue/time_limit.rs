@@ -1,8 +1,8 @@
 //! The time limit of a take.
 //!
-//! A take that returns `None` tells its caller that it has found no free item. So the caller's limit
-//! ends only the wait for an item, and never a request. If servers do not answer, the take fails
-//! instead.
+//! A take that returns `None` tells its caller that it has found no free item. So the caller's
+//! limit ends only the wait for an item, and never a request. If servers do not answer, the take
+//! fails instead.
 
 use std::{
     future::pending,

@@ -53,7 +53,9 @@ fn a_batch_in_flight_takes_a_slot_for_each_item() {
     run(async |env| {
         let queue = WorkQueue::new(&env.client, "/q").unwrap().limit(10, WhenFull::Refuse);
 
-        join_all((0..10).map(|_| queue.put_all(&[b"item".as_slice(); 5]))).await;
+        let batch = [b"item".as_slice(); 5];
+
+        join_all((0..10).map(|_| queue.put_all(&batch))).await;
 
         assert_eq!(queue.len().await, Ok(10));
     });

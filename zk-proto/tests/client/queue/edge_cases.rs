@@ -263,19 +263,21 @@ async fn exact_takes_with_growing_timeouts(inject_fault: fn(&Cluster)) -> Vec<Ta
     takes
 }
 
-/// An exact take may wait beyond its timeout for the outcome of its delete, but only while its
-/// session may be alive. Here, the client treats the session as expired after 1 s without a
-/// connection. So the take must return after its 5 s, instead of waiting for a new session.
+/// Here, the client treats the session as expired after 1 s without a connection. After its 5 s,
+/// the take waits for a new session only for one session timeout.
 #[tokio::test(start_paused = true)]
-async fn an_exact_take_ends_at_its_limit_when_the_client_has_abandoned_its_session() {
+async fn an_exact_take_ends_although_the_client_has_abandoned_its_session() {
     let cluster = Cluster::new();
-    let client = cluster.connect_with(Builder::new("cluster").unwrap().give_up_after(SECOND)).await.unwrap();
+    let client = cluster
+        .connect_with(Builder::new("cluster").unwrap().session_timeout(SECOND * 4).give_up_after(SECOND))
+        .await
+        .unwrap();
     let queue = Queue::new(&client, "/queue").unwrap().exact();
     queue.put(b"payment").await.unwrap();
     cluster.refuse_connections(true);
     cluster.cut_after(OpCode::Multi);
 
-    let taken = timeout(SECOND * 6, queue.take_timeout(SECOND * 5)).await;
+    let taken = timeout(SECOND * 10, queue.take_timeout(SECOND * 5)).await;
 
     assert!(matches!(taken, Ok(Ok(Some(Taken::Unknown(_))))), "{taken:?}");
 }

@@ -15,25 +15,42 @@ async fn put_and_hide(env: &TestEnv, kind: Kind, items: &[&str], hidden: usize) 
     paths
 }
 
-async fn assert_denied(queue: &AnyQueue) {
-    assert_eq!(queue.try_take().await.map_err(|error| error.code()), Err(Some(ErrorCode::NoAuth)));
+async fn assert_denied_twice(queue: &AnyQueue) {
+    for _ in 0..2 {
+        assert_eq!(queue.try_take().await.map_err(|error| error.code()), Err(Some(ErrorCode::NoAuth)));
+    }
 }
 
 #[test]
-fn an_unreadable_item_fails_one_take_and_then_goes_last() {
+fn an_item_keeps_its_place_after_one_error() {
+    for kind in all_kinds() {
+        run(async |env| {
+            let hidden = put_and_hide(&env, kind, &["first", "second"], 1).await;
+            let queue = kind.open(&env.client);
+            assert!(queue.try_take().await.is_err());
+
+            env.allow_everything(&hidden[0]).await;
+
+            assert_eq!(queue.try_take().await, Ok(Some("first".into())), "{kind:?}");
+        });
+    }
+}
+
+#[test]
+fn an_unreadable_item_fails_two_takes_and_then_goes_last() {
     for kind in all_kinds() {
         for keep_list_above in [0, 100] {
             run(async |env| {
                 let hidden = put_and_hide(&env, kind, &["bad", "a", "b", "c"], 1).await;
                 let queue = kind.open(&env.client).keep_list_above(keep_list_above);
 
-                assert_denied(&queue).await;
+                assert_denied_twice(&queue).await;
                 assert_eq!(queue.take().await, Ok(Some("a".into())), "{kind:?}");
                 assert_eq!(queue.take_timeout(SECOND).await, Ok(Some("b".into())), "{kind:?}");
                 assert_eq!(queue.try_take().await, Ok(Some("c".into())), "{kind:?}");
 
                 // The queue is not empty, so the answer must not be `None`.
-                assert_denied(&queue).await;
+                assert_denied_twice(&queue).await;
                 env.allow_everything(&hidden[0]).await;
                 assert_eq!(queue.try_take().await, Ok(Some("bad".into())), "{kind:?}");
             });
@@ -48,8 +65,8 @@ fn a_consumer_that_pauses_for_long_after_each_error_still_gets_past_failed_items
             put_and_hide(&env, kind, &["bad", "bad", "good"], 2).await;
             let queue = kind.open(&env.client);
 
-            for _ in 0..2 {
-                assert_denied(&queue).await;
+            for _ in 0..4 {
+                assert!(queue.try_take().await.is_err());
                 env.sleep_ms(120_000).await;
             }
 
@@ -64,8 +81,9 @@ fn failed_items_take_turns() {
         run(async |env| {
             let hidden = put_and_hide(&env, kind, &["bad", "repaired"], 2).await;
             let queue = kind.open(&env.client);
-            for _ in 0..3 {
-                assert_denied(&queue).await;
+            // The fifth take tries the first item again.
+            for _ in 0..5 {
+                assert!(queue.try_take().await.is_err());
             }
 
             env.allow_everything(&hidden[1]).await;
@@ -81,7 +99,7 @@ fn a_backlog_does_not_starve_a_repaired_item() {
         run(async |env| {
             let hidden = put_and_hide(&env, kind, &["repaired", "a", "b"], 1).await;
             let queue = kind.open(&env.client);
-            assert_denied(&queue).await;
+            assert_denied_twice(&queue).await;
             env.allow_everything(&hidden[0]).await;
             env.sleep_ms(60_000).await;
 
@@ -99,7 +117,9 @@ fn a_refusal_that_any_item_would_get_keeps_the_order() {
                 put_and_hide(&env, kind, &["first", "second"], 0).await;
                 let queue = kind.open(&env.client);
                 env.refuse_all(&[OpCode::Delete, OpCode::Multi], code);
-                assert_eq!(queue.try_take().await.map_err(|error| error.code()), Err(Some(code)));
+                for _ in 0..2 {
+                    assert_eq!(queue.try_take().await.map_err(|error| error.code()), Err(Some(code)));
+                }
 
                 env.clear_fault_filter();
 
@@ -118,7 +138,9 @@ fn an_item_with_a_child_does_not_block_a_queue() {
             env.client.create(&format!("{}/child", kind.entries(&env)[0]), b"").await.unwrap();
             let queue: Queue = configure(Queue::new(&env.client, "/q").unwrap());
 
-            assert_eq!(queue.take().await.unwrap_err().code(), Some(ErrorCode::NotEmpty));
+            for _ in 0..2 {
+                assert_eq!(queue.take().await.unwrap_err().code(), Some(ErrorCode::NotEmpty));
+            }
 
             assert_eq!(queue.peek().await.unwrap().unwrap().data(), "good");
             assert_eq!(queue.take().await.unwrap().into_item().data(), "good");
@@ -135,9 +157,11 @@ fn an_item_that_cannot_be_diverted_does_not_block_a_worker() {
         env.forbid("/q-dead/entries", Perms::CREATE).await;
         queue.take().await.unwrap().nack().await.unwrap();
 
-        assert_eq!(queue.take().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
-        // The claim is released in the background.
-        env.sleep_ms(1_000).await;
+        for _ in 0..2 {
+            assert_eq!(queue.take().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+            // The claim is released in the background.
+            env.sleep_ms(1_000).await;
+        }
 
         assert_eq!(queue.take().await.unwrap().item().data(), "good");
         assert_eq!(queue.len().await, Ok(2));
@@ -156,7 +180,9 @@ fn an_item_that_is_too_large_to_count_does_not_block_a_worker() {
         producer.put_all(&[&[0; 10_000], b"good"]).await.unwrap();
         let queue = WorkQueue::new(&env.new_client_with(small_frames), "/q").unwrap().divert_after(3);
 
-        assert!(matches!(queue.take().await.unwrap_err().kind(), ErrorKind::TooLarge { .. }));
+        for _ in 0..2 {
+            assert!(matches!(queue.take().await.unwrap_err().kind(), ErrorKind::TooLarge { .. }));
+        }
 
         assert_eq!(queue.take().await.unwrap().item().data(), "good");
     });

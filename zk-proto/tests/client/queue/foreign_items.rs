@@ -20,7 +20,8 @@ fn every_consumer_gets_the_item_of_every_producer_or_fails() {
 
                 let tried = queue.try_take().await;
 
-                // Some kinds share their names, such as kazoo's `Queue` with and without priorities.
+                // Some kinds share their names, such as kazoo's `Queue` with and without
+                // priorities.
                 if tried == Ok(Some("item".into())) {
                     return;
                 }

@@ -71,7 +71,7 @@ fn a_worker_needs_no_permission_to_list_the_path_of_its_queue() {
 fn a_waiting_take_reports_a_missing_chroot() {
     for kind in all_kinds() {
         run(async |env| {
-            let client = env.new_client_with(|_| Builder::new("zk/missing").unwrap());
+            let client = env.new_client_with(|_| Builder::new("server/missing").unwrap());
 
             let error = kind.open(&client).take_timeout(SECOND).await.unwrap_err();
 

@@ -27,7 +27,7 @@ use tokio::{
 use zk_proto::{
     Client,
     code::OpCode,
-    recipes::{WorkLayout, WorkQueue},
+    recipes::{WorkLayout, WorkQueue, ensure_path},
     record::Acl,
 };
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
@@ -79,6 +79,20 @@ struct Fleet {
 
 impl Fleet {
     async fn new(cluster: Cluster, configure: Configure) -> Self {
+        let fleet = Self::without_parents(cluster, configure).await;
+        fleet.create_parents().await;
+        fleet
+    }
+
+    /// Creates the native layout's parents as persistent nodes. Recreating deleted containers would
+    /// affect the timing.
+    async fn create_parents(&self) {
+        for parent in ["/q/entries", "/q/taken"] {
+            ensure_path(&self.producer, parent, None).await.unwrap();
+        }
+    }
+
+    async fn without_parents(cluster: Cluster, configure: Configure) -> Self {
         let producer = cluster.connect().await.unwrap();
         cluster.delay_replies(ROUND_TRIP);
         Self {
@@ -198,9 +212,8 @@ async fn the_acks_of_a_single_worker_do_not_delay_its_next_item() {
     }
     fleet.start_worker(queue, Worker::ENDLESS_JOBS);
 
-    // Acknowledge items while the worker waits for a new one. One item stays claimed. Otherwise the
-    // server would delete the empty parent containers, and recreating them would affect the timing.
-    for delivery in deliveries.drain(1..) {
+    // Acknowledge items while the worker waits for a new one.
+    for delivery in deliveries {
         assert_eq!(delivery.ack().await, Ok(()));
         sleep_secs(1).await;
     }
@@ -230,19 +243,32 @@ async fn crashed_workers_do_not_delay_items_until_their_sessions_expire() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_workers_that_poll_write_nothing() {
-    let mut fleet = Fleet::without_workers().await;
-    fleet.add_workers(10, Worker::POLLING).await;
-    let zxid_before = fleet.cluster.zxid();
-    let requests_before = request_count(&fleet.cluster);
+    // A call sends three requests for each of the two child lists. It first lists without a watch,
+    // in case an item is ready. Then it lists with a watch in order to wait, and removes the watch
+    // when it times out. Without the parents, it also looks at `/q`, and sets only one watch.
+    let with_parents = Fleet::without_workers().await;
+    let without_parents = Fleet::without_parents(Cluster::new(), |queue| queue).await;
+    for (mut fleet, requests_per_call) in [(with_parents, 6), (without_parents, 8)] {
+        fleet.add_workers(10, Worker::POLLING).await;
+        let zxid_before = fleet.cluster.zxid();
+        let requests_before = request_count(&fleet.cluster);
 
-    sleep_secs(60).await;
+        sleep_secs(60).await;
 
-    assert_eq!(fleet.cluster.zxid(), zxid_before);
-    // Each of the ten workers has called `take_timeout` once a second. A call sends three requests
-    // for each of the two child lists. It first lists without a watch, in case an item is ready.
-    // Then it lists with a watch in order to wait, and removes the watch when it times out.
-    let calls = 10 * 60;
-    assert_eq!((request_count(&fleet.cluster) - requests_before) / calls, 6, "requests per call of take_timeout");
+        assert_eq!(fleet.cluster.zxid(), zxid_before);
+        // Each of the ten workers has called `take_timeout` once a second.
+        let calls = 10 * 60;
+        assert_eq!((request_count(&fleet.cluster) - requests_before) / calls, requests_per_call);
+    }
+}
+
+/// The put creates `/q` and `/q/entries`, and the worker `/q/taken`. Each follows a failed write.
+#[tokio::test(start_paused = true)]
+async fn the_first_item_waits_for_the_parents_to_be_created() {
+    let mut fleet = Fleet::without_parents(Cluster::new(), |queue| queue).await;
+    fleet.add_workers(1, Worker::INSTANT_JOBS).await;
+
+    assert_eq!(fleet.put_and_measure_latency(1, SECOND).await, MIN_LATENCY + 6 * ROUND_TRIP);
 }
 
 #[tokio::test(start_paused = true)]
@@ -255,7 +281,7 @@ async fn few_of_many_idle_workers_claim_an_item() {
         |queue| queue.among(8).claims_below("/claims").unwrap(),
     ];
     for configure in configurations {
-        let mut fleet = Fleet::new(Cluster::new(), configure).await;
+        let mut fleet = Fleet::without_parents(Cluster::new(), configure).await;
         fleet.add_workers(50, Worker::INSTANT_JOBS).await;
         fleet.establish_winner().await;
 
@@ -345,7 +371,11 @@ async fn the_waiting_nodes_of_an_earlier_release_are_left_alone() {
         (|queue| queue.layout(WorkLayout::Curator), "/q-claims/waiting-plain%2Fq"),
     ];
     for (configure, waiting_path) in cases {
-        let mut fleet = Fleet::new(Cluster::new(), configure).await;
+        let mut fleet = Fleet::without_parents(Cluster::new(), configure).await;
+        // In the other layouts, the waiting workers create persistent parents.
+        if waiting_path == "/q/waiting" {
+            fleet.create_parents().await;
+        }
         fleet.add_workers(2, Worker::INSTANT_JOBS).await;
 
         for waiting in 1..=3 {

@@ -5,7 +5,7 @@ use crate::prelude::*;
 
 const HOLDER_DENIED: &str =
     "WARN no permission to confirm own node, which blocks others; check its ACL and its parent's";
-const ITEM_DENIED: &str = "WARN no permission for a queue item, which blocks the queue; change its ACL, or delete it";
+const ITEM_DENIED: &str = "WARN no permission for a queue item, which stays in the queue; change its ACL, or delete it";
 
 /// Leaves only the permission to change the ACL back.
 async fn deny(env: &TestEnv, path: &str) {
@@ -90,14 +90,13 @@ fn a_throttled_holder_is_not_reported_as_denied() {
 }
 
 #[test]
-fn an_unreadable_item_that_stops_a_work_queue_is_logged_once_with_its_path() {
+fn an_unreadable_item_of_a_work_queue_is_logged_once_with_its_path() {
     for counts_claims in [false, true] {
         record_recipes(async |env, recorder| {
             let queue = WorkQueue::new(&env.client, "/a").unwrap();
             let queue = if counts_claims { queue.divert_after(3) } else { queue };
             queue.put(b"old").await.unwrap();
             let item = format!("/app/a/entries/{}", env.children("/app/a/entries")[0]);
-            queue.put(b"new").await.unwrap();
             deny(&env, &item).await;
 
             for _ in 0..3 {
@@ -110,7 +109,7 @@ fn an_unreadable_item_that_stops_a_work_queue_is_logged_once_with_its_path() {
 }
 
 #[test]
-fn an_unreadable_item_that_stops_a_plain_queue_is_logged_with_its_path() {
+fn an_unreadable_item_of_a_plain_queue_is_logged_with_its_path() {
     record_recipes(async |env, recorder| {
         let queue = Queue::new(&env.client, "/a").unwrap();
         queue.put(b"old").await.unwrap();

@@ -1,8 +1,9 @@
 //! Keeps an entry that a consumer cannot take from blocking the entries behind it.
 //!
 //! Suppose that the first entry has an ACL which denies this consumer access. Each take would begin
-//! with that entry, and fail. So the consumer remembers the entry, and tries all others first. It
-//! still tries that entry if no other is free, so no take reports an empty queue in its place.
+//! with that entry, and fail. So once an entry has failed twice, the consumer *sets it aside,* and
+//! tries all others first. A single error changes nothing, so that a retry keeps the order. If no
+//! other entry is free, the consumer still tries that one, so no take reports an empty queue.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +19,7 @@ use crate::{
     path,
 };
 
-/// After this time, a failed entry gets its place back, so that a lasting backlog does not starve it.
+/// After this time, an entry gets its place back, so that a lasting backlog does not starve it.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// A consumer with wrong credentials can fail at any number of entries.
@@ -39,10 +40,17 @@ struct Failure {
     /// Orders the failures, which can have the same time.
     number: u64,
     at: Instant,
+    is_set_aside: bool,
+}
+
+impl Failures {
+    fn of_set_aside(&self, name: &str) -> Option<&Failure> {
+        self.by_name.get(name).filter(|failure| failure.is_set_aside)
+    }
 }
 
 impl FailedEntries {
-    /// Returns the first `count` of the `free` entries that have not failed. If all have, returns
+    /// Returns the first `count` of the `free` entries that are not set aside. If all are, returns
     /// the one whose last failure is the oldest, so that each gets its turn.
     pub(crate) fn choose<T>(&self, free: impl Iterator<Item = T>, name: impl Fn(&T) -> &str, count: usize) -> Vec<T> {
         let failures = self.lock();
@@ -52,7 +60,7 @@ impl FailedEntries {
             if chosen.len() == count {
                 break;
             }
-            match failures.by_name.get(name(&entry)) {
+            match failures.of_set_aside(name(&entry)) {
                 Some(failure) => failed.push((failure.number, entry)),
                 None => chosen.push(entry),
             }
@@ -63,8 +71,8 @@ impl FailedEntries {
         chosen
     }
 
-    pub(crate) fn contains(&self, name: &str) -> bool {
-        self.lock().by_name.contains_key(name)
+    pub(crate) fn is_set_aside(&self, name: &str) -> bool {
+        self.lock().of_set_aside(name).is_some()
     }
 
     fn lock(&self) -> MutexGuard<'_, Failures> {
@@ -87,15 +95,16 @@ impl Store {
         let mut failures = self.failed_entries.lock();
         failures.count += 1;
         let number = failures.count;
-        failures.by_name.insert(name.into(), Failure { number, at });
+        let is_set_aside = failures.by_name.contains_key(name);
+        failures.by_name.insert(name.into(), Failure { number, at, is_set_aside });
         if failures.by_name.len() > MAX_FAILED_ENTRIES {
             let oldest = failures.by_name.values().map(|failure| failure.number).min();
             failures.by_name.retain(|_, failure| Some(failure.number) != oldest);
         }
     }
 
-    /// Notes that a take has got `item`, and forgets old failures. Time alone must not do that, or a
-    /// consumer that pauses for long after each error would never get past a failed entry.
+    /// Notes that a take has got `item`, and forgets old failures. Time alone must not do that, or
+    /// a consumer that pauses for long after each error would never get past a failed entry.
     pub(crate) fn note_success(&self, item: &Item) {
         if self.failed_entries.lock().by_name.is_empty() {
             return;

@@ -1,8 +1,8 @@
 //! Finds the items of another queue or layout at a queue's path.
 //!
 //! Suppose that a producer uses one kind of queue, and the consumer another. Each put succeeds, and
-//! the consumer would wait for ever. So a take that finds only such items fails. While the queue has
-//! items of its own, takes ignore the others.
+//! the consumer would wait for ever. So a take that finds only such items fails. While the queue
+//! has items of its own, takes ignore the others.
 
 use super::{
     name_format::NameFormat,

@@ -65,8 +65,8 @@ impl Item {
         }
     }
 
-    /// Returns the id with which the item was put into an [`IdQueue`](crate::recipes::IdQueue). It is
-    /// unrelated to `Item::id`. Returns `None` for the items of other queues.
+    /// Returns the id with which the item was put into an [`IdQueue`](crate::recipes::IdQueue). It
+    /// is unrelated to `Item::id`. Returns `None` for the items of other queues.
     pub fn key(&self) -> Option<&str> {
         match self.label() {
             Label::Id(id) => Some(id),

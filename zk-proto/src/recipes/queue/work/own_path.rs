@@ -31,7 +31,8 @@ impl WorkQueue {
         Ok(entries)
     }
 
-    /// If the parent of the entries is missing, the watch also fires when another queue gets an item.
+    /// If the parent of the entries is missing, the watch also fires when another queue gets an
+    /// item.
     pub(super) async fn list_and_watch_entries(&self, session: SessionId) -> Result<WatchedChildren, Error> {
         let store = &self.store;
         if store.creates_node_to_wait() || !self.has_unused_own_path() {
