@@ -46,6 +46,7 @@ use zk_proto::{
 use super::counter;
 use super::registry::Registry;
 use super::task::{Attempt, ClientEnded, Pause, Task};
+use crate::sim::check::exceptions::Exception;
 use crate::sim::futures::{cancel_after_polls, inspect_polls, until_phase};
 use crate::sim::{Phase, Violation, report::ensure};
 
@@ -89,6 +90,8 @@ struct Processes {
     waiting_takes: Registry<&'static str>,
     /// The sessions that each process has had, in order, by process number.
     sessions: RefCell<BTreeMap<u32, Vec<SessionId>>>,
+    /// The messages of the takes that have failed, by process number.
+    take_errors: RefCell<BTreeMap<u32, Vec<String>>>,
 }
 
 impl Processes {
@@ -155,6 +158,9 @@ impl Processes {
         if is_timed_out && matches!(attempt, Attempt::Timeout(_)) && !task.client.state().is_connected() {
             return Ok(TakeOutcome::TimedOut);
         }
+        if let Err(error) = &result {
+            self.take_errors.borrow_mut().entry(task.process_number()).or_default().push(error.to_string());
+        }
         match (result?, attempt) {
             (Some(item), Attempt::Try) => {
                 task.count(counter::TRY_SUCCEEDED);
@@ -170,6 +176,16 @@ impl Processes {
                 Ok(TakeOutcome::NoItem)
             }
         }
+    }
+
+    /// Returns whether two takes of the task's process may have failed at the entry at `path`. The
+    /// error of a refused divert names the dead letters instead.
+    fn may_have_set_aside(&self, task: &Task, path: &str) -> bool {
+        let name = zk_proto::path::name(path);
+        let all_errors = self.take_errors.borrow();
+        let errors = all_errors.get(&task.process_number()).into_iter().flatten();
+        let failures = errors.filter(|error| error.contains(name) || error.contains("-dead")).count();
+        task.allow_if(failures >= 2, Exception::SetAside)
     }
 }
 
