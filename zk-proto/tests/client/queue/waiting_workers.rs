@@ -262,6 +262,18 @@ async fn idle_workers_that_poll_write_nothing() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_idle_worker_restores_the_parent_of_the_claims() {
+    let mut fleet = Fleet::without_parents(Cluster::new(), |queue| queue).await;
+    fleet.add_workers(1, Worker::INSTANT_JOBS).await;
+    fleet.establish_winner().await;
+
+    // The server deletes both empty containers.
+    sleep_secs(10).await;
+
+    assert_eq!(fleet.cluster.children("/q").unwrap(), ["taken"]);
+}
+
 /// The put creates `/q` and `/q/entries`, and the worker `/q/taken`. Each follows a failed write.
 #[tokio::test(start_paused = true)]
 async fn the_first_item_waits_for_the_parents_to_be_created() {

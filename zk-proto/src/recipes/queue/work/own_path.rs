@@ -10,7 +10,8 @@ use super::WorkQueue;
 use crate::{
     SessionId,
     client::Error,
-    code::ErrorCode,
+    code::{CreateMode, ErrorCode},
+    path,
     recipes::{
         queue::entries::{foreign, store::WatchedChildren},
         support::{recheck::CheckedWatcher, session::retry_in_session},
@@ -58,6 +59,10 @@ impl WorkQueue {
             Ok((names, ..)) if names.iter().any(|name| name == foreign::ENTRIES) => Ok(None),
             Ok((names, stat, watcher)) => {
                 foreign::refuse_items(&self.path, &names)?;
+                if self.should_create_claims_parent(&names) {
+                    // After a refusal, the first claim creates the node, or reports the error.
+                    _ = store.ensure_path(&self.claims_path).await;
+                }
                 Ok(Some(CheckedWatcher::of_children(&store.client, &self.path, stat, watcher)))
             }
             Err(error) if error.is_server_code(ErrorCode::NoNode) => {
@@ -69,6 +74,16 @@ impl WorkQueue {
             }
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns whether an idle worker creates the parent of the claims below the queue's path,
+    /// which has these `children`. Otherwise the next item would cost every worker a failed claim
+    /// and a create. An unused container stays, so it must not keep a path that the server
+    /// would delete.
+    fn should_create_claims_parent(&self, children: &Children) -> bool {
+        path::parent(&self.claims_path) == Some(&*self.path)
+            && !children.iter().any(|name| name == path::name(&self.claims_path))
+            && self.store.client.ancestor_mode() != CreateMode::Container
     }
 
     /// Returns whether neither the entries nor the claims are children of the queue's path.
