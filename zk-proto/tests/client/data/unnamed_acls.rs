@@ -157,3 +157,16 @@ fn a_kept_node_fails_on_the_container_of_a_lock() {
         assert_eq!(kept.established().await.err(), Some(ErrorKind::NotWritable("/a".into()).into()));
     });
 }
+
+#[test]
+fn the_scheme_ensemble_is_no_reason_to_name_an_acl() {
+    let (mut server, client) = ScriptedServer::connected();
+    let _added = server.start(client.add_auth(AuthInfo::new("ensemble", b"prod")).into_future());
+
+    let mut created = server.start(client.create("/a", b"").into_future());
+    assert!(created.is_pending());
+
+    let _added = server.start(client.add_auth(AuthInfo::digest("app", "made-up")).into_future());
+    let mut refused = server.start(client.create("/b", b"").into_future());
+    assert_eq!(refused.result().err(), Some(ErrorKind::Invalid(Box::new(InvalidRequest::AclNeeded)).into()));
+}
