@@ -278,23 +278,20 @@ fn a_server_that_repeatedly_closes_the_connection_after_a_token_has_refused_it()
     assert_eq!(pair.session().auth_failure(), Some(&AuthFailure::HungUp));
 }
 
-/// Three disconnects after a token count as a wrong password, unless a login succeeds in between.
-/// Otherwise, unrelated network failures would add up and end a long-lived session.
 #[test]
-fn only_consecutive_disconnects_after_a_token_count_as_a_refusal() {
+fn after_a_successful_login_no_number_of_disconnects_counts_as_a_refusal() {
     let mut pair = Pair::new(with_sasl(&[Step::SendLast("all".into())]));
-    for _ in 0..3 {
-        // Two disconnects after a token. A third would count as a refusal.
-        for _ in 0..2 {
+    for disconnects in [2, 3, 10] {
+        for _ in 0..disconnects {
             disconnect_after_first_token(&mut pair);
         }
         // A disconnect before the token does not count. The token is sent only in `take_request`,
         // so it is still unsent when `reconnect` replaces this connection.
         pair.connect(&Handshake::default());
         pair.reconnect();
-        // A successful login resets the count for the next round.
         let sent = pair.take_request();
         pair.deliver(&challenge(&sent, None));
+        assert!(pair.session().state().is_connected());
         pair.disconnect();
     }
     assert!(pair.take_events().iter().all(|reported| !reported.contains("AuthFailed")));
