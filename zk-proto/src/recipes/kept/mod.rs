@@ -17,6 +17,8 @@ mod status;
 mod steps;
 mod turn;
 
+pub(super) use reconciler::needs_intervention;
+
 use core::{fmt, time::Duration};
 use std::sync::Arc;
 

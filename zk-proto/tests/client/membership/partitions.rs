@@ -229,3 +229,29 @@ async fn a_lost_partition_is_released_during_an_outage() {
     // This partition is already lost, so its release does not wait.
     assert_eq!(timeout(SECOND, released_after_loss.release()).await, Ok(Ok(())));
 }
+
+#[tokio::test(start_paused = true)]
+async fn next_fails_while_the_server_refuses_the_member_and_succeeds_afterwards() {
+    let without = |perms: Perms| [Acl::anyone(Perms(Perms::ALL.0 & !perms.0))];
+    let refusals = [
+        ("/consumers/members", Perms::CREATE),
+        ("/consumers/members", Perms::READ),
+        ("/consumers/locks/p0", Perms::CREATE),
+    ];
+    for (path, denied) in refusals {
+        let cluster = Cluster::new();
+        let client = cluster.connect().await.unwrap();
+        ensure_path(&client, path, None).await.unwrap();
+        client.set_acl(path, &without(denied)).await.unwrap();
+        let share = Partitioner::new(&client, "/consumers", ["p0"]).unwrap().join("m0").unwrap();
+
+        for _ in 0..2 {
+            let next = tokio::time::timeout(MINUTE, share.next()).await.expect("the call ends");
+            assert_eq!(next.unwrap_err().code(), Some(ErrorCode::NoAuth), "{denied:?} at {path}");
+        }
+
+        client.set_acl(path, &Acl::open()).await.unwrap();
+        sleep(5 * MINUTE).await;
+        assert_eq!(share.next().await.unwrap().name(), "p0", "{denied:?} at {path}");
+    }
+}

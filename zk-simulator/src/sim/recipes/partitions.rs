@@ -297,7 +297,13 @@ impl Worker<PartitionScript> {
 
     /// Starts a task for each partition that is assigned.
     async fn accept_partitions(&self, member: &Member) {
-        while let Ok(partition) = member.share.next().await {
+        loop {
+            let partition = match member.share.next().await {
+                Ok(partition) => partition,
+                // The member keeps trying.
+                Err(error) if self.is_refusal(&error) && !self.has_client_ended() => continue,
+                Err(_) => return,
+            };
             self.spawn(self.clone().hold(member.number, partition));
             // Imitate a busy program: a partition may be lost or reassigned before it is accepted.
             let is_slow = !self.have_faults_ended() && self.once_in(4);

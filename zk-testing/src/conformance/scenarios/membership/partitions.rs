@@ -163,6 +163,7 @@ pub async fn a_refused_lock_is_reported_and_retried(context: TestContext) {
 
     let state = wait_for_share(&ann, |state| state.refusal.is_some()).await;
     assert_eq!(state.refusal.and_then(|error| error.code()), Some(ErrorCode::NoAuth));
+    assert_eq!(with_timeout(ann.next()).await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 
     client.set_acl(&path, &[Acl::new(Perms::ALL, "world", "anyone")]).await.unwrap();
     assert_eq!(with_timeout(ann.next()).await.unwrap().name(), "p0");
