@@ -11,7 +11,8 @@
 //!    could delete the node, and the late write would create it again.
 //! 4. It reads the node again if a late write may have changed the result during the wait.
 //!
-//! A `set_data` or `delete` takes the same steps. `RetriedCall` runs them, and `Operation` has the
+//! A `set_data` takes the same steps. A `delete` also checks the node before each resend, which could
+//! otherwise delete a new node of that name. `RetriedCall` runs the steps, and `Operation` has the
 //! parts that differ between the three writes.
 
 use core::{
@@ -58,7 +59,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// Use it if only one writer changes the node, or if the data is unique to the writer. Never use it
 /// to pick a winner or to release a lock. If clients contend for the node, use
 /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
-/// [`Lock`](super::Lock).
+/// [`Lock`](super::Lock). An expected version implies other writers, so a call with one fails with
+/// [`ErrorKind::Invalid`] before it is sent.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};
@@ -82,21 +84,23 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// | call | after a lost reply, returns `Ok` if the resend succeeds, or if |
 /// |---|---|
 /// | `create` | the node has this data and version 0, and belongs to this session if it is ephemeral |
-/// | `set_data` with a version | the node has this data and the next version |
-/// | `set_data` without a version | (no check: the resend writes the data again) |
+/// | `set_data` | (no check: the resend writes the data again) |
 /// | `delete` | the node does not exist |
+///
+/// The client resends a `delete` only if the node is older than the call: it compares the zxid that
+/// created the node with the last zxid that it had seen before. A newer node may have replaced one
+/// that the lost attempt deleted, so the call leaves it, and fails with [`ErrorKind::Lost`]. In a
+/// session's first call there is no such zxid, and every node counts as newer.
 ///
 /// # With several writers
 ///
 /// These cases need a lost reply. Two tasks of one client count as two writers.
 ///
 /// * **Another writer's equal write can count as this call's,** even if it was made long before the
-///   call. Two clients that both raise a counter from 5 to 6 can both get `Ok`. So can two clients
-///   that create the same node.
+///   call. Two clients that create the same node can both get `Ok`.
 /// * **If another client has undone the lost write, the resend applies it again.** It overwrites
-///   that client's data, creates the node again, or deletes a new node with the same name, such as
-///   the lock node of the next holder. A `set_data` whose node was deleted fails with `NoNode`,
-///   even if a lost attempt was applied before the deletion.
+///   that client's data, or creates the node again. A `set_data` whose node was deleted fails with
+///   `NoNode`, even if a lost attempt was applied before the deletion.
 ///
 /// # Order
 ///
@@ -105,13 +109,9 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///
 /// If a stalled server may still deliver the lost write, the call
 /// [waits](crate::client::Builder::late_write_wait) for up to 12 s by default, so that the late
-/// write cannot undo your next one. For `set_data`:
-///
-/// * With a version, the call does not wait if only one attempt was lost, and that attempt is known
-///   to have been applied.
-/// * Without a version, the late write may be applied after the resend. So the call reads the
-///   node's `Stat` after the wait. If that read fails or takes over a second, it returns the
-///   resend's `Stat`.
+/// write cannot undo your next one. A late `set_data` may be applied after the resend, so the call
+/// reads the node's `Stat` after the wait. If that read fails or takes over a second, it returns the
+/// resend's `Stat`.
 ///
 /// # Errors
 ///
@@ -119,7 +119,7 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// node has been deleted since. After the following four errors, the write may have been applied:
 ///
 /// * [`ErrorKind::Lost`]: the client cannot find out what happened. Other clients have changed the
-///   node since, or the server refuses the read or the resend. For a `delete`, see below.
+///   node since, or the server refuses the read or the resend.
 /// * [`ErrorKind::LostRepeatedly`]: the write itself seems to cause the disconnects, as one that is
 ///   too large would. Four connections broke while it was in flight, and on the last one it was the
 ///   only request. A resend that was still queued when its connection was lost does not count.
@@ -127,14 +127,6 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 ///   attempts and the wait.
 /// * [`ErrorKind::Ended`]: the session has ended, and the client never resends in another session.
 ///   ClickHouse Keeper does not resume sessions, so there every lost reply ends the call.
-///
-/// If the server refuses a resent `delete` and the node exists, the error depends on the node's
-/// age. The client compares the zxid that created the node with the last zxid that it had seen
-/// before the call:
-///
-/// * An older node was never deleted, so the call returns the server's error.
-/// * A newer node may have replaced one that the lost attempt deleted, so the call returns `Lost`.
-///   In a session's first call there is no such zxid, and every node counts as newer.
 #[must_use = "a call does nothing until `.await` or `.wait()`"]
 pub struct IdempotentCall<'a, T> {
     call: RetriedCall<'a>,
@@ -174,9 +166,11 @@ impl<'a> Call<'a, SetData<'a>, Stat> {
     /// use it to pick a winner or to release a lock. If clients contend for the node, use
     /// [`update`](super::update()), an [`AtomicNumber`](super::AtomicNumber) or a
     /// [`Lock`](super::Lock).
-    pub fn idempotent(self) -> IdempotentCall<'a, Stat> {
+    pub fn idempotent(mut self) -> IdempotentCall<'a, Stat> {
         let (_, request, _) = self.parts();
-        IdempotentCall::new(RetriedCall::new(&self, request.path), self)
+        let (path, version) = (request.path, request.version);
+        self.refuse_version(version);
+        IdempotentCall::new(RetriedCall::new(&self, path), self)
     }
 }
 
@@ -187,9 +181,11 @@ impl<'a> Call<'a, Delete<'a>, ()> {
     /// Use it if only one writer changes the node. Never use it to pick a winner or to release a
     /// lock. If clients contend for the node, use [`update`](super::update()), an
     /// [`AtomicNumber`](super::AtomicNumber) or a [`Lock`](super::Lock).
-    pub fn idempotent(self) -> IdempotentCall<'a, ()> {
+    pub fn idempotent(mut self) -> IdempotentCall<'a, ()> {
         let (_, request, _) = self.parts();
-        IdempotentCall::new(RetriedCall::new(&self, request.path), self)
+        let (path, version) = (request.path, request.version);
+        self.refuse_version(version);
+        IdempotentCall::new(RetriedCall::new(&self, path), self)
     }
 }
 
@@ -324,13 +320,13 @@ impl<'a> RetriedCall<'a> {
         tracker: LateWriteTracker,
         lost: LostAttempt,
     ) -> Result<Success<O::Output>, Error> {
-        match self.resend_until_answered(operation, lost.session).await? {
+        match self.resend_until_answered(operation, lost).await? {
             ResendOutcome::Applied(applied) => {
                 let has_waited = tracker.wait_out_stall(self.client).await;
                 Ok(if has_waited { Success::MayBeOutdated(applied) } else { Success::Final(applied) })
             }
-            ResendOutcome::Failed { error, disconnects } => {
-                self.resolve_failed_resend(operation, tracker, lost, error, disconnects).await.map(Success::Final)
+            ResendOutcome::Failed(error) => {
+                self.resolve_failed_resend(operation, tracker, lost, error).await.map(Success::Final)
             }
         }
     }
@@ -338,8 +334,8 @@ impl<'a> RetriedCall<'a> {
     /// Resends the write until a server answers. Gives up if the write itself seems to
     /// cause the disconnects, as one that is too large would.
     ///
-    /// It does not read the node first. If a burst of calls is lost together, their resends would
-    /// wait behind all those reads.
+    /// Only a delete reads the node first. If a burst of calls is lost together, their resends wait
+    /// behind all those reads.
     ///
     /// # Errors
     ///
@@ -348,12 +344,19 @@ impl<'a> RetriedCall<'a> {
     async fn resend_until_answered<O: Operation>(
         self,
         operation: &O,
-        session: SessionId,
+        lost: LostAttempt,
     ) -> Result<ResendOutcome<O::Output>, Error> {
+        let session = lost.session;
         // This client has no request timeout. `recover_if_lost` applies the call's time limit.
         let client = &self.client.for_recipe();
         let disconnects = DisconnectCount::after_first_loss();
         loop {
+            match operation.check_before_resend(self, lost).await {
+                Ok(Finding::NotApplied) => {}
+                Ok(Finding::Applied(applied)) => return Ok(ResendOutcome::Applied(applied)),
+                Ok(Finding::Unknown) => return Err(ErrorKind::Lost.into()),
+                Err(error) => return Err(mark_maybe_applied(error)),
+            }
             let options = ResendOptions { session, disconnects: disconnects.get() };
             let error = match retry_throttled(client, || operation.send(Some(options))).await {
                 Ok(applied) => return Ok(ResendOutcome::Applied(applied)),
@@ -372,9 +375,7 @@ impl<'a> RetriedCall<'a> {
                 // Neither a lost connection nor a server's answer, so the call cannot continue.
                 AttemptError::Other if error.code().is_none() => return Err(mark_maybe_applied(error)),
                 // The server has refused the resend, or the client gives up.
-                AttemptError::Other | AttemptError::LostTooOften => {
-                    return Ok(ResendOutcome::Failed { error, disconnects: disconnects.get() });
-                }
+                AttemptError::Other | AttemptError::LostTooOften => return Ok(ResendOutcome::Failed(error)),
             }
         }
     }
@@ -387,23 +388,13 @@ impl<'a> RetriedCall<'a> {
         tracker: LateWriteTracker,
         lost: LostAttempt,
         error: Error,
-        disconnects: u8,
     ) -> Result<O::Output, Error> {
         let mut finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
         let is_applied = matches!(finding, Finding::Applied(_));
 
-        // A `set_data` is found applied only if the node has passed the version that it expects,
-        // so a late copy would fail. A late create or delete could still succeed, once the program
-        // has deleted or recreated the node.
-        let would_late_write_fail = is_applied && self.op == OpCode::SetData;
-        // Waiting is always safe, so skip it only in the simplest case: one counted disconnect.
-        let can_skip_wait = would_late_write_fail && disconnects == 1;
-        if !can_skip_wait {
-            let has_waited = tracker.wait_out_stall(self.client).await;
-            if has_waited && !is_applied {
-                // A late write may have been applied during the wait.
-                finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
-            }
+        if tracker.wait_out_stall(self.client).await && !is_applied {
+            // A late write may have been applied during the wait.
+            finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
         }
 
         match finding {
@@ -422,36 +413,7 @@ impl<'a> RetriedCall<'a> {
 }
 
 /// The reads that decide whether a lost attempt was applied.
-///
-/// Suppose that a `set_data` expects version 4, and the connection breaks before the reply. The
-/// client resends the write, and gets `BadVersion`. If the node now has the written data and
-/// version 5, the lost attempt counts as applied. An equal write of another client looks the same,
-/// so it counts too.
 impl RetriedCall<'_> {
-    /// Checks a `set_data`. It was applied if the node has this data and the next version.
-    async fn check_set_data(
-        self,
-        lost: LostAttempt,
-        version: Version,
-        data: Payload<'_>,
-    ) -> Result<Finding<Stat>, Error> {
-        // Without an expected version, there is no next version to look for.
-        let Version::Exactly(expected_version) = version else { return Ok(Finding::Unknown) };
-        // If the node was deleted, nothing of the write remains, even if it was applied.
-        let Some((found, stat)) = self.read_node(lost.session).await? else { return Ok(Finding::NotApplied) };
-        if stat.mzxid <= lost.last_zxid {
-            return Ok(Finding::NotApplied);
-        }
-        let writes_since = stat.version.wrapping_sub(expected_version);
-        Ok(match writes_since {
-            1 if is_same_data(&found, &data) => Finding::Applied(stat),
-            // The first of these writes may have been this call's.
-            2.. => Finding::Unknown,
-            // The only write had other data, or the next version was not reached.
-            _ => Finding::NotApplied,
-        })
-    }
-
     /// Checks a `create`. It was applied if the node is new, unchanged, and has this data and the
     /// right owner. `resend_error` is `None` if the resends got no reply either.
     async fn check_create(
@@ -498,13 +460,10 @@ impl RetriedCall<'_> {
     /// Updates `resent`, the `Stat` that a resent `set_data` has returned. Call it after waiting
     /// for the lost attempt to arrive.
     ///
-    /// Without an expected version, the write can be applied twice. Suppose that the resend creates
-    /// version 5. A stalled server then delivers the lost attempt, which creates version 6. The
-    /// caller must get 6, or its next conditional write would fail.
-    async fn refresh_stat(self, lost: LostAttempt, version: Version, data: Payload<'_>, resent: Stat) -> Stat {
-        if version != Version::Any {
-            return resent;
-        }
+    /// The write can be applied twice. Suppose that the resend creates version 5. A stalled server
+    /// then delivers the lost attempt, which creates version 6. The caller must get 6, or its next
+    /// conditional write would fail.
+    async fn refresh_stat(self, lost: LostAttempt, data: Payload<'_>, resent: Stat) -> Stat {
         match self.read_node(lost.session).await {
             Ok(Some((found, stat))) if stat.czxid == resent.czxid && is_same_data(&found, &data) => stat,
             // Another client has written since, or the node cannot be read. The call has still
@@ -561,10 +520,7 @@ struct ResendOptions {
 enum ResendOutcome<T> {
     Applied(T),
     /// The server has refused the resend, or the write was lost too often.
-    Failed {
-        error: Error,
-        disconnects: u8,
-    },
+    Failed(Error),
 }
 
 /// The result of a call that has succeeded after a lost reply.
@@ -592,6 +548,15 @@ trait Operation: Send + Sync {
     /// Makes one attempt. `resend` is `None` for the first.
     fn send(&self, resend: Option<ResendOptions>) -> impl Future<Output = Result<Self::Output, Error>> + Send;
 
+    /// Decides whether a resend is still needed and safe. `NotApplied` lets it be sent.
+    fn check_before_resend(
+        &self,
+        _retried: RetriedCall<'_>,
+        _lost: LostAttempt,
+    ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send {
+        ready(Ok(Finding::NotApplied))
+    }
+
     /// Reads the node after a failed resend, and decides whether a lost attempt was applied.
     /// `resend_error` is the server's error code for the resend, if there is one.
     fn check(
@@ -602,8 +567,8 @@ trait Operation: Send + Sync {
     ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send;
 
     /// Rereads the `Stat` that a successful resend has returned. It is out of date if a stalled
-    /// server has delivered the lost attempt afterwards. Only a `set_data` without an expected
-    /// version needs this, because it can be applied twice.
+    /// server has delivered the lost attempt afterwards. Only a `set_data` needs this, because it
+    /// can be applied twice.
     fn refresh(
         &self,
         _retried: RetriedCall<'_>,
@@ -621,19 +586,14 @@ impl<'a> Operation for Call<'a, SetData<'a>, Stat> {
         self.attempt(resend).into_future()
     }
 
-    async fn check(
-        &self,
-        retried: RetriedCall<'_>,
-        lost: LostAttempt,
-        _: Option<ErrorCode>,
-    ) -> Result<Finding<Stat>, Error> {
-        let (_, request, _) = self.parts();
-        retried.check_set_data(lost, request.version, request.data.clone()).await
+    /// Nothing in a node shows who has set its data.
+    async fn check(&self, _: RetriedCall<'_>, _: LostAttempt, _: Option<ErrorCode>) -> Result<Finding<Stat>, Error> {
+        Ok(Finding::Unknown)
     }
 
     async fn refresh(&self, retried: RetriedCall<'_>, lost: LostAttempt, resent: Stat) -> Stat {
         let (_, request, _) = self.parts();
-        retried.refresh_stat(lost, request.version, request.data.clone(), resent).await
+        retried.refresh_stat(lost, request.data.clone(), resent).await
     }
 }
 
@@ -651,6 +611,10 @@ impl<'a> Operation for Call<'a, Delete<'a>, ()> {
         resend_error: Option<ErrorCode>,
     ) -> Result<Finding<()>, Error> {
         retried.check_delete(lost, resend_error).await
+    }
+
+    async fn check_before_resend(&self, retried: RetriedCall<'_>, lost: LostAttempt) -> Result<Finding<()>, Error> {
+        retried.check_delete(lost, None).await
     }
 }
 
@@ -684,6 +648,13 @@ where
 }
 
 impl<R: Request + Clone, T> Call<'_, R, T> {
+    /// Stores an error for an expected version, which the first attempt returns.
+    fn refuse_version(&mut self, version: Version) {
+        if version != Version::Any {
+            self.fail_with(ErrorKind::Invalid(Box::new(InvalidRequest::VersionNotIdempotent)).into());
+        }
+    }
+
     /// Returns a copy of the call for one attempt. A resend is bound to the first attempt's
     /// session. It also carries the number of disconnects that this write may have caused: after
     /// three, the session sends the write alone, to find out whether it is the cause.

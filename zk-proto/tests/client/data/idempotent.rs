@@ -46,7 +46,7 @@ fn each_write_succeeds_after_a_loss_and_no_late_copy_undoes_the_next() {
     with_each_fault(async |env| {
         let client = &env.client;
         let has_succeeded = check_write(&env, Some("0"), client.create("/a/b", b"0").parents().idempotent()).await
-            && check_write(&env, Some("1"), client.set_data("/a/b", b"1").version(0).idempotent()).await
+            && check_write(&env, Some("1"), client.set_data("/a/b", b"1").idempotent()).await
             && check_write(&env, Some("2"), client.set_data("/a/b", b"2").idempotent()).await
             && check_write(&env, None, client.delete("/a/b").idempotent()).await
             && check_write(&env, Some("3"), client.create("/a/b", b"3").idempotent()).await;
@@ -140,46 +140,36 @@ fn an_answered_write_is_sent_once_and_a_sequential_create_is_never_sent() {
     });
 }
 
+/// Two clients that raise a counter from 5 to 6 would both win after a lost reply.
 #[test]
-fn a_conflict_is_reported_only_if_the_lost_write_was_not_applied() {
-    // Our write expects version 0, so its resend fails, and the client reads the node:
-    // * After a lost request, "theirs" is version 1, which proves that ours was never applied.
-    // * After a lost reply, "theirs" is version 2, and the client cannot tell who wrote version 1.
-    for (loss, expected) in
-        [(Lost::Request, ErrorKind::Server(ErrorCode::BadVersion).into()), (Lost::Reply, ErrorKind::Lost.into())]
-    {
-        run(async |env| {
-            env.other_client.create("/a", b"").await.unwrap();
-            lose_at_position(&env, 0, loss);
+fn a_write_with_a_version_is_never_sent() {
+    run(async |env| {
+        let set = env.client.set_data("/", b"").version(0).idempotent().await.unwrap_err();
+        let delete = env.client.delete("/a").version(0).idempotent().await.unwrap_err();
 
-            let ours = env.client.set_data("/a", b"ours").version(0).idempotent();
-            // `zip` starts our write first. Theirs is applied between the original and the resend.
-            let (ours, _) = zip(ours.into_future(), env.other_client.set_data("/a", b"theirs").into_future()).await;
-
-            assert_eq!(ours, Err(expected));
-            assert_eq!(env.data("/a").unwrap(), "theirs");
-        });
-    }
+        for error in [set, delete] {
+            assert_eq!(
+                *error.kind(),
+                ErrorKind::Invalid(Box::new(zk_proto::request::InvalidRequest::VersionNotIdempotent))
+            );
+        }
+        assert_eq!(env.requests().len(), 0);
+    });
 }
 
 #[test]
-fn a_lost_delete_reports_lost_if_the_node_was_recreated() {
-    // The other client recreates `/a` before the resend. The new node has a child, or another
-    // version, so the server refuses the resend. The node is newer than the call, so the client
-    // cannot tell whether the original deleted the old node.
-    for extra_op in [Op::create("/a/child", b""), Op::set_data("/a", b"", None)] {
-        run(async |env| {
-            env.client.create("/a", b"").await.unwrap();
-            lose_at_position(&env, 1, Lost::Reply);
+fn a_lost_delete_leaves_a_node_that_another_client_has_created_again() {
+    run(async |env| {
+        env.client.create("/a", b"first").await.unwrap();
+        lose_at_position(&env, 1, Lost::Reply);
 
-            let delete = env.client.delete("/a").version(0).idempotent().into_future();
-            let (deleted, created) =
-                zip(delete, env.other_client.multi().create("/a", b"").op(extra_op).into_future()).await;
+        // `zip` starts the delete first. The create is applied between the original and the resend.
+        let delete = env.client.delete("/a").idempotent().into_future();
+        let (deleted, created) = zip(delete, env.other_client.create("/a", b"second").into_future()).await;
 
-            assert_eq!(deleted, Err(ErrorKind::Lost.into()));
-            assert_eq!(created.err(), None);
-        });
-    }
+        assert_eq!((deleted, created.err()), (Err(ErrorKind::Lost.into()), None));
+        assert_eq!(env.data("/a").unwrap(), "second");
+    });
 }
 
 /// The client has seen this node's creation before the call. The same node still exists, which
@@ -269,6 +259,8 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
     run(async |env| {
         let paths = Vec::from_iter((0..4_000).map(|number| format!("/t/{number}")));
         env.other_client.multi().create("/t", b"").ops(paths.iter().map(|path| Op::create(path, b""))).await.unwrap();
+        // A delete is resent only for a node whose creation the client has seen.
+        env.client.sync("/t").await.unwrap();
         env.limit_replies_per_second(250);
         // A write gives up after four disconnects. With a disconnect every 700 requests, the last
         // deletes wait through more than four. They must still succeed, because a request in the
@@ -305,19 +297,15 @@ fn a_write_that_always_disconnects_does_not_fail_the_next_write() {
 #[test]
 fn an_equal_write_from_before_the_call_is_a_conflict() {
     run(async |env| {
-        env.other_client.multi().create("/a", b"").create("/b", b"").set_data("/b", b"1", None).await.unwrap();
+        env.other_client.create("/a", b"").await.unwrap();
         // A resend normally accepts equal data as its own. But this `sync` shows the client the
-        // zxid of the writes above, so it knows that they are older than its calls.
+        // zxid of the write above, so it knows that the node is older than its call.
         env.client.sync("/").await.unwrap();
-        // Both writes below are in flight together, so one disconnect loses both replies.
-        let mut fault = Some(Fault::Disconnect(Lost::Reply));
-        env.set_fault_filter(move |_, _| fault.take());
+        env.disconnect_at_next(OpCode::Create2, Lost::Reply);
 
-        let create = env.client.create("/a", b"").idempotent().into_future();
-        let (created, set) = zip(create, env.client.set_data("/b", b"1").version(0).idempotent().into_future()).await;
+        let created = env.client.create("/a", b"").idempotent().await;
 
         assert_eq!(created, Err(ErrorKind::Server(ErrorCode::NodeExists).into()));
-        assert_eq!(set, Err(ErrorKind::Server(ErrorCode::BadVersion).into()));
     });
 }
 

@@ -24,7 +24,7 @@ workload! {
     pub struct IdempotentWrites;
     name: "idempotent",
     script: IdempotentWrites,
-    must_cover: ["created", "set", "set with a version", "deleted", "succeeded across a reconnect", "failed"],
+    must_cover: ["created", "set", "deleted", "succeeded across a reconnect", "failed"],
 }
 
 impl Script for IdempotentWrites {
@@ -43,7 +43,6 @@ impl Script for IdempotentWrites {
 enum Step {
     Create,
     Set,
-    SetWithVersion(i32),
     Delete,
 }
 
@@ -65,13 +64,11 @@ impl Worker<IdempotentWrites> {
         while self.may_start_work() {
             let step = match (stat, self.random_below(3)) {
                 (None, _) => Step::Create,
-                (Some(_), 0) => Step::Set,
-                (Some(stat), 1) => Step::SetWithVersion(stat.version),
+                (Some(_), 0 | 1) => Step::Set,
                 (Some(_), _) => Step::Delete,
             };
             let Ok(written) = self.write_and_check(path, step).await else { return self.count("failed") };
-            // `check_version` has judged the returned version. Go on with the node's real one.
-            stat = written.map(|stat| Stat { version: self.version_of(path).unwrap_or(stat.version), ..stat });
+            stat = written;
             // No other task writes this node. So a change during the pause can only be a lost
             // attempt that was applied after its call had returned.
             let zxid_at_return = self.last_committed();
@@ -134,7 +131,6 @@ impl Worker<IdempotentWrites> {
         match step {
             Step::Create => client.create(path, data).parents().idempotent().await.map(|(_, stat)| Some(stat)),
             Step::Set => client.set_data(path, data).idempotent().await.map(Some),
-            Step::SetWithVersion(version) => client.set_data(path, data).version(version).idempotent().await.map(Some),
             Step::Delete => client.delete(path).idempotent().await.map(|()| None),
         }
     }
@@ -151,9 +147,8 @@ impl Worker<IdempotentWrites> {
         self.require(is_valid, || format!("a call has returned {stat:?}, but {path} is {node:?}"));
     }
 
-    /// Checks that a call has returned the node's version. A set without an expected version may be
-    /// applied twice. If its read after that fails, it returns the older version, as the docs of
-    /// `IdempotentCall` say.
+    /// Checks that a call has returned the node's version. A set may be applied twice. If its read
+    /// after that fails, it returns the older version, as the docs of `IdempotentCall` say.
     fn check_version(&self, path: &str, stat: Option<Stat>, may_be_older: bool) {
         let returned = stat.map(|stat| stat.version);
         let actual = self.version_of(path);
@@ -186,7 +181,6 @@ impl Step {
         match self {
             Self::Create => "created",
             Self::Set => "set",
-            Self::SetWithVersion(_) => "set with a version",
             Self::Delete => "deleted",
         }
     }

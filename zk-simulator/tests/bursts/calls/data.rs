@@ -181,7 +181,7 @@ fn nodes(table: &mut Table) {
         .burst("idempotent", &[Shared(Linear)], async |target, name| {
             let path = child_path(target, &name);
             target.client.create(&path, b"").idempotent().await?;
-            target.client.set_data(&path, b"new").version(0).idempotent().await?;
+            target.client.set_data(&path, b"new").idempotent().await?;
             target.client.delete(&path).idempotent().await
         });
     table.recipe("TreeWalk", create_node_with_child).burst("next", &[Shared(Linear)], async |target, _| {

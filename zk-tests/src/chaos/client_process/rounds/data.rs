@@ -101,7 +101,7 @@ pub(super) async fn caches(round: &Round) -> Verdict {
     round.actor.create(&path, b"old").parents().idempotent().await?;
     let (ephemeral, _) = round.actor.create(&round.child("n-"), b"").ephemeral().sequential().protected().await?;
     round.linger().await?;
-    round.actor.set_data(&path, b"new").version(0).idempotent().await?;
+    round.actor.set_data(&path, b"new").idempotent().await?;
     round.wait_until(|| Ok(children.snapshot()?.get("node")?.is_some_and(|node| node.data == "new"))).await?;
     round.wait_until(|| Ok(tree.snapshot()?.get(&path)?.is_some_and(|node| node.data == "new"))).await?;
     round.actor.delete(&path).idempotent().await?;
