@@ -28,9 +28,9 @@ use crate::threads::{in_thread, resolve};
 /// * It reports progress and failures to the machine, and sets `TCP_NODELAY`.
 /// * With the feature `dns-srv`, it finds servers through SRV records.
 ///
-/// A connection (a *link*) to a `tls://` server needs a TLS layer. Either the machine [has
-/// one](Machine::has_tls_layer), as a client's driver does, or the loop has [its
-/// own](Self::own_tls). Without one, the link fails before it is opened.
+/// A connection (a *link*) to a `tls://` server needs a TLS layer. Either the machine has one, as a
+/// client's driver does, or the loop has [its own](Self::own_tls). Without one, the link fails
+/// before anything is written.
 ///
 /// Each lookup and each attempt to connect runs in a short-lived thread, which calls the pump's
 /// waker. If the pump has no waker, the timeout of `Next::Wait` is at most 10 ms while a connection
@@ -93,8 +93,8 @@ impl Dialer {
     }
 
     /// Declares that the `prepare` function that you pass to [`turn_with`](Self::turn_with) wraps
-    /// streams in TLS. `turn_with` then dials `tls://` servers even if the machine has no TLS
-    /// layer. The dialer itself encrypts nothing, and [`turn`](Self::turn) ignores this setting.
+    /// streams in TLS. `turn_with` tells the machine so, which then uses `tls://` servers without a
+    /// TLS layer. The dialer itself encrypts nothing, and [`turn`](Self::turn) ignores this setting.
     #[must_use]
     pub fn own_tls(mut self) -> Self {
         self.has_own_tls = true;

@@ -7,8 +7,7 @@ use std::{
 };
 
 use zk_proto::{
-    Action, AddWatchMode, Buf, BytesMut, End, Instant, LinkId, Links, Machine, Security, Server, Session, Stage, State,
-    Transmit,
+    Action, AddWatchMode, Buf, BytesMut, End, Instant, LinkId, Links, Machine, Server, Session, Stage, State, Transmit,
     request::AddWatch,
     session::{Event, SubmitOptions},
 };
@@ -97,9 +96,6 @@ struct Connection {
 impl Connection {
     /// Blocks the loop, also for a probe. If lookups or connects can be slow, use another thread.
     fn dial(link: LinkId, server: &Server, timeout: Duration, mut report: impl FnMut(Stage)) -> io::Result<Self> {
-        if server.security == Security::Tls {
-            return Err(io::Error::other("this loop has no TLS"));
-        }
         report(Stage::Lookup);
         let mut addresses: Vec<_> = (&*server.host, server.port).to_socket_addrs()?.collect();
         addresses.sort();

@@ -303,11 +303,6 @@ impl<M: Machine> Machine for Secured<M> {
         self.machine.wants_waker()
     }
 
-    fn has_tls_layer(&self) -> bool {
-        // Even without a configuration: `start_tls` then refuses servers that require TLS.
-        true
-    }
-
     fn poll_work(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<()> {
         self.machine.poll_work(cx, now)
     }

@@ -10,14 +10,12 @@ use std::{
         atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
     },
     task::{Poll, Waker},
-    thread,
     time::Duration,
 };
 
 use zk_blocking::Dialer;
 use zk_proto::{
-    Instant, Machine, Next, Pump, Server, Session, Stage,
-    client::Builder,
+    Instant, Next, Pump, Server, Session, Stage,
     internal::{Network, PumpDialer},
     session::{Event, State},
 };
@@ -187,48 +185,52 @@ fn a_server_listed_in_dns_srv_records_is_dialled() {
     assert_eq!(&*EventLoop::new("dns-srv://_zookeeper._tcp.example.com").connect().server.host, "listed");
 }
 
-#[test]
-fn a_tls_server_is_not_dialled_for_a_bare_session() {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+/// Takes turns until the first link fails, or the machine has written to it. Returns those bytes.
+fn first_bytes(listener: &TcpListener, mut turn: impl FnMut() -> Next) -> Vec<u8> {
     listener.set_nonblocking(true).unwrap();
-    // A bare `Session` does no TLS. `own_tls` declares that the event loop adds TLS itself, but
-    // that takes the callback of `turn_with`. So `turn` must refuse with either dialer.
-    for mut dialer in [Dialer::new(), Dialer::new().own_tls()] {
-        let mut session = session(&format!("tls://{}", listener.local_addr().unwrap()));
-        let mut pump = Pump::default();
-
-        while matches!(dialer.turn(&mut pump, &mut session, Instant::ORIGIN), Next::Work) {}
-
-        let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("expected LinkFailed") };
-        assert!(cause.to_string().contains("the loop does not encrypt"), "{cause}");
-        // No connection has reached the listener.
-        assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    let began = std::time::Instant::now();
+    let mut accepted = None;
+    loop {
+        assert!(began.elapsed() < Duration::from_secs(30), "the link was neither used nor closed in time");
+        turn();
+        accepted = accepted.or_else(|| listener.accept().ok());
+        let Some((stream, _)) = &mut accepted else { continue };
+        stream.set_nonblocking(true).unwrap();
+        let mut bytes = [0; 256];
+        if let Ok(count) = io::Read::read(stream, &mut bytes) {
+            return bytes[..count].to_vec();
+        }
     }
 }
 
 #[test]
-fn a_tls_server_is_dialled_if_the_machine_or_the_loop_has_tls() {
-    fn dial(mut dialer: Dialer, mut machine: impl Machine) -> TcpStream {
-        let mut pump = Pump::<TcpStream>::default();
-        let began = std::time::Instant::now();
-        while pump.streams().next().is_none() {
-            assert!(began.elapsed() < Duration::from_secs(30), "no stream was opened in time");
-            // A real loop with `own_tls` would wrap the stream here. This test needs only the dial.
-            dialer.turn_with(&mut pump, &mut machine, Instant::ORIGIN, |_, _, stream| Ok(stream));
-            thread::yield_now();
-        }
-        pump.streams().next().unwrap().1.try_clone().unwrap()
+fn a_bare_session_writes_nothing_to_a_tls_server() {
+    // A bare `Session` does no TLS. `own_tls` declares that the event loop adds TLS itself, but
+    // that takes the callback of `turn_with`. So `turn` must refuse with either dialer.
+    for mut dialer in [Dialer::new(), Dialer::new().own_tls()] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut session = session(&format!("tls://{}", listener.local_addr().unwrap()));
+        let mut pump = Pump::default();
+
+        let written = first_bytes(&listener, || dialer.turn(&mut pump, &mut session, Instant::ORIGIN));
+
+        assert!(written.is_empty(), "{written:?}");
+        let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("expected LinkFailed") };
+        assert!(cause.to_string().contains("the loop does not encrypt"), "{cause}");
     }
+}
+
+#[test]
+fn a_bare_session_uses_a_tls_server_if_the_loop_has_tls() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap();
-    let servers = format!("tls://{address}");
-    let (_client, driver) = Builder::new(&servers).unwrap().build([7; 32]);
+    let mut session = session(&format!("tls://{}", listener.local_addr().unwrap()));
+    let mut dialer = Dialer::new().own_tls();
+    let mut pump = Pump::<TcpStream>::default();
 
-    let with_tls_in_machine = dial(Dialer::new(), driver.with_clock(|| Instant::ORIGIN));
-    let with_tls_in_loop = dial(Dialer::new().own_tls(), session(&servers));
+    // A real loop would wrap the stream here.
+    let turn = || dialer.turn_with(&mut pump, &mut session, Instant::ORIGIN, |_, _, stream| Ok(stream));
+    let written = first_bytes(&listener, turn);
 
-    for stream in [with_tls_in_machine, with_tls_in_loop] {
-        assert_eq!(stream.peer_addr().unwrap(), address);
-        assert!(stream.nodelay().unwrap());
-    }
+    assert!(!written.is_empty());
+    assert!(pump.streams().next().unwrap().1.nodelay().unwrap());
 }

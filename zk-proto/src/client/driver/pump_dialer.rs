@@ -13,10 +13,7 @@ use super::{
     connections::Connections,
     network::{Clock, Network, NetworkDialer},
 };
-use crate::{Instant, LinkId, Machine, Next, Pump, Security, Server, session::earliest};
-
-const NOT_ENCRYPTED: &str = "TLS: the server requires TLS, but the loop does not encrypt: drive a `Driver` or a \
-                             `tls::Secured`";
+use crate::{Instant, LinkId, Machine, Next, Pump, Server, session::earliest};
 
 /// Looks up and dials the servers that the machine of a pump wants.
 pub struct PumpDialer<N: Network> {
@@ -49,10 +46,9 @@ impl<N: Network> PumpDialer<N> {
         // the pump may not have closed it yet, so wait for a later turn.
         let may_start = !matches!(next, Next::Work);
         let wants_turn = may_start && self.start_wanted_connections(machine, now);
-        let has_refused = self.refuse_plain_text(machine, now);
         let lookups = self.connections.poll_lookups(machine, &mut Context::from_waker(pump.waker()), now);
         let has_dial_ended = self.poll_dials(pump, machine, now, prepare);
-        let has_work = wants_turn || has_refused || lookups.needs_another_poll || has_dial_ended;
+        let has_work = wants_turn || lookups.needs_another_poll || has_dial_ended;
 
         match next {
             Next::Wait { timeout, read, write } if !has_work => {
@@ -97,22 +93,6 @@ impl<N: Network> PumpDialer<N> {
         }
     }
 
-    /// Fails the connections that require TLS and would not get it. Returns whether there was one.
-    fn refuse_plain_text(&mut self, machine: &mut impl Machine, now: Instant) -> bool {
-        if self.has_own_tls || machine.has_tls_layer() {
-            return false;
-        }
-        let Connections { link, probe, .. } = &mut self.connections;
-        let mut has_refused = false;
-        for connection in link.iter_mut().chain(probe.as_deref_mut()) {
-            if matches!(&connection.stage, Stage::Resolving(server) if server.security == Security::Tls) {
-                connection.fail(machine, &NOT_ENCRYPTED, now);
-                has_refused = true;
-            }
-        }
-        has_refused
-    }
-
     /// Passes the streams that have opened to the pump. Returns whether a dial has ended.
     fn poll_dials<S>(
         &mut self,
@@ -134,7 +114,12 @@ impl<N: Network> PumpDialer<N> {
             let Poll::Ready(DialOutcome::Connected { stream: (server, stream), address }) = polled else { continue };
             connection.stage = Stage::InPump(address);
             match prepare(connection.id, &server, stream) {
-                Ok(stream) => pump.open(connection.id, stream),
+                Ok(stream) => {
+                    if self.has_own_tls {
+                        machine.handle_stage(connection.id, crate::Stage::Tls, now);
+                    }
+                    pump.open(connection.id, stream);
+                }
                 Err(error) => connection.fail(machine, &error, now),
             }
         }

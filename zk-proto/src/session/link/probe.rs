@@ -59,6 +59,8 @@ pub(in crate::session) struct Probe {
     pub(crate) id: LinkId,
     pub(crate) server: Server,
     pub(crate) deadline: Instant,
+    /// Whether the loop has reported that it uses TLS on this link.
+    pub(crate) is_encrypted: bool,
     pub(super) question: Question,
     stage: Stage,
 }
@@ -72,7 +74,7 @@ enum Stage {
 
 impl Probe {
     pub(crate) fn new(id: LinkId, server: Server, question: Question, now: Instant) -> Self {
-        Self { id, server, deadline: now + PROBE_TIMEOUT, question, stage: Stage::Dialing }
+        Self { id, server, deadline: now + PROBE_TIMEOUT, is_encrypted: false, question, stage: Stage::Dialing }
     }
 
     pub(crate) fn connected(&mut self) {

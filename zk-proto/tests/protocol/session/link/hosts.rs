@@ -207,6 +207,19 @@ fn no_request_is_sent_in_plain_text_after_the_server_is_marked_for_tls() {
 
 #[cfg(feature = "tls")]
 #[test]
+fn nothing_is_written_to_a_tls_server_unless_the_loop_reports_tls() {
+    let mut pair = Pair::new(config("tls://a"));
+    pair.wait_for_dial();
+    let (link, now) = (pair.link_id(), pair.now);
+
+    pair.with_session(|session| session.handle_connected(link, now));
+
+    assert!(pair.with_session(|session| session.poll_transmit(link, now).is_none()));
+    assert!(!matches!(pair.session().wants(), Wants::Link { id, .. } if id == link));
+}
+
+#[cfg(feature = "tls")]
+#[test]
 fn other_changes_of_the_scheme_keep_the_connection() {
     for (old, new) in [("tcp://a", "a"), ("a", "tcp://a"), ("a", "tls://a"), ("tls://a", "tls://a")] {
         let mut pair = Pair::connected_with(config(old));

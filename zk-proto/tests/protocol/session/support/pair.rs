@@ -390,7 +390,10 @@ impl<T: Clone + Debug, W: Clone + Debug> Harness<T, W> {
 
     /// Waits for a link and opens it. Returns the session's connect request.
     pub(crate) fn start_handshake(&mut self) -> ConnectRequest {
-        self.wait_for_dial();
+        if self.wait_for_dial().security == zk_proto::Security::Tls {
+            let (link, now) = (self.link_id(), self.now);
+            self.with_session(|session| session.handle_stage(link, zk_proto::Stage::Tls, now));
+        }
         self.open();
         let frame = self.next_frame().expect("the session sends a connect request");
         let mut input = Decoder::new(frame);
