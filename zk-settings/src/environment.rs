@@ -14,7 +14,8 @@ use crate::{
 
 impl Settings {
     /// Reads the environment. Final line breaks are not part of a value, and an empty variable
-    /// counts as not set.
+    /// counts as not set. But [`builder`](Self::builder) refuses an empty TLS variable if there are
+    /// credentials, and no setting turns TLS on or off.
     ///
     /// | variable | setting |
     /// |---|---|
@@ -33,8 +34,8 @@ impl Settings {
     /// Fails if an unknown variable looks like a security setting, because a misspelled name could
     /// leave TLS off. The error lists all such names, separated by commas. A name looks like a
     /// security setting if it begins with `ZK_` and has a *security word*: a word that begins with
-    /// `TLS`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`, `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`, `AUTH`,
-    /// `SASL`, `JAAS`, `KERBEROS`, `ACL` or `CLIENT_CONFIG`. The following variables are ignored
+    /// `TLS`, `TSL`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`, `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`,
+    /// `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or `CLIENT_CONFIG`. The following variables are ignored
     /// without an error:
     ///
     /// * variables that turn something off with `false`, `0`, `no`, `off` or `none`, such as

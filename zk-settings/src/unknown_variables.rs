@@ -7,10 +7,11 @@ use std::{cell::RefCell, env};
 use crate::{
     error::{SettingsError, display_name},
     settings::Settings,
+    value,
 };
 
 /// A `ZK_` variable whose name contains one of these looks like a security setting.
-const SECURITY_WORDS: [&str; 14] = [
+const SECURITY_WORDS: [&str; 15] = [
     "_ACL",
     "_AUTH",
     "_CLIENT_CONFIG",
@@ -25,6 +26,7 @@ const SECURITY_WORDS: [&str; 14] = [
     "_TLS",
     "_TRUSTSTORE",
     "_TRUST_STORE",
+    "_TSL",
 ];
 
 /// In a name with one of these words, `false` turns security on: `ZK_TLS_DISABLED=false`.
@@ -43,6 +45,8 @@ impl Settings {
     pub fn check_unknown_variables(mut self, is_replaced: impl Fn(&str) -> bool) -> Result<Self, SettingsError> {
         let known = known_variables()?;
         let present = non_empty_variables();
+        let is_empty = |name: &str| env::var(name).is_ok_and(|text| value::trim_line_breaks(text.as_str()).is_empty());
+        self.empty_tls_variable = known.iter().find(|name| name.starts_with("ZK_TLS") && is_empty(name)).cloned();
         let mut refused = Vec::new();
         for name in &present {
             if known.contains(name) || is_replaced(name) || !is_security_setting(name, &present) {
@@ -61,12 +65,27 @@ impl Settings {
         Err(SettingsError::new(refused.join(", "), reason))
     }
 
+    /// Fails if credentials would be sent in plain text, perhaps only because a script has left a
+    /// TLS variable empty. Call it on resolved settings, because any layer may decide about TLS.
+    pub(crate) fn check_empty_tls_variable(&self) -> Result<(), SettingsError> {
+        let has_credentials = self.sasl.is_some() || !self.auth.is_empty();
+        let is_undecided = self.tls.enabled_or_implied().is_none() && !self.has_only_plain_servers();
+        match &self.empty_tls_variable {
+            Some(name) if has_credentials && is_undecided => Err(SettingsError::new(
+                name,
+                "it is empty, so the credentials would be sent without TLS: give it a value, unset it, or set \
+                 ZK_TLS=false",
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether a variable only enables something that these settings already enable. For
     /// example, `ZK_USE_SSL=true` is redundant if TLS is on.
     fn is_redundant_switch(&self, name: &str) -> bool {
         let has_login = self.sasl.is_some() || self.jaas.is_some();
         let asks_for_nothing_new = |word| match word {
-            "TLS" | "SSL" | "SECURE" => self.tls.is_enabled(),
+            "TLS" | "TSL" | "SSL" | "SECURE" => self.tls.is_enabled(),
             "SASL" => has_login,
             "AUTH" => has_login || !self.auth.is_empty(),
             _ => NEUTRAL_WORDS.contains(&word),
