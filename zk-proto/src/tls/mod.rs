@@ -129,7 +129,8 @@ pub struct Tls {
 }
 
 /// Provides the TLS configuration of each connection. It is called for each connection, so
-/// certificates may change while the program runs.
+/// certificates may change while the program runs. A new client also calls it once, to learn whether
+/// it has a certificate. An error then counts as one.
 pub trait Source: Send + Sync {
     /// Returns the configuration of the next connection.
     ///
@@ -187,6 +188,12 @@ impl Tls {
     /// for as long as the files are unusable.
     pub fn reload(&self) -> Result<(), TlsError> {
         self.reloading.as_ref().map_or(Ok(()), |reloading| reloading.reload_now())
+    }
+
+    /// Returns whether the client has a certificate. A source that fails now may have one later.
+    fn has_certificate(&self) -> bool {
+        let config = self.reloading.as_ref().map_or_else(|| self.source.config(), |reloading| Ok(reloading.current()));
+        config.map_or(true, |config| config.client_auth_cert_resolver.has_certs())
     }
 
     /// Returns when the client's certificate chain expires, in seconds since the Unix epoch.

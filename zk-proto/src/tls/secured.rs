@@ -57,7 +57,10 @@ struct TlsLink {
 impl<M: Machine> Secured<M> {
     /// Wraps a machine. Without a TLS configuration, uses plain text, except with servers that
     /// require TLS.
-    pub fn new(machine: M, tls: Option<Tls>) -> Self {
+    pub fn new(mut machine: M, tls: Option<Tls>) -> Self {
+        if tls.as_ref().is_some_and(Tls::has_certificate) {
+            machine.handle_certificate();
+        }
         Self { machine, tls: tls.map(Box::new), main: None, probe: None, last_failure: None }
     }
 
@@ -212,6 +215,10 @@ impl<M: Machine> Machine for Secured<M> {
 
     fn handle_delivery(&mut self, link: LinkId, delivery: Delivery) {
         self.machine.handle_delivery(link, delivery);
+    }
+
+    fn handle_certificate(&mut self) {
+        self.machine.handle_certificate();
     }
 
     fn handle_timeout(&mut self, now: Instant) {

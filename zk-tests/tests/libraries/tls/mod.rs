@@ -373,6 +373,28 @@ fn a_session_connects_with_a_custom_rustls_config() {
 }
 
 #[test]
+fn a_client_certificate_counts_as_credentials() {
+    use zk_proto::{Config, ConnectString, client::Builder, request::Create, session::SubmitOptions};
+
+    let authority = Authority::new("an authority");
+    let own = authority.issue(["billing"]);
+    let certified = Tls::builder().roots(authority.pem()).identity(&own.certificates, &own.key).build().unwrap();
+    for (servers, tls, needs_acl) in
+        [("zk", &certified, true), ("tcp://zk", &certified, false), ("zk", &trusting(&authority), false)]
+    {
+        let config = Config::from(servers.parse::<ConnectString>().unwrap());
+        let mut bare = Secured::new(Session::<()>::new(config, [7; 32]), Some(tls.clone()));
+        let (client, _driver) = Builder::new(servers).unwrap().tls(tls.clone()).build([7; 32]);
+
+        let submitted = bare.get_mut().submit(&Create::new("/node", b""), (), SubmitOptions::default());
+        let sent = std::pin::pin!(client.create("/node", b"").send()).poll(&mut Context::from_waker(Waker::noop()));
+
+        assert_eq!(format!("{submitted:?}").contains("AclNeeded"), needs_acl, "{servers}: {submitted:?}");
+        assert_eq!(format!("{sent:?}").contains("AclNeeded"), needs_acl, "{servers}: {sent:?}");
+    }
+}
+
+#[test]
 fn a_config_source_error_fails_the_link() {
     struct FailingSource;
 
