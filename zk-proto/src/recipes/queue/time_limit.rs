@@ -1,8 +1,8 @@
 //! The time limit of a take.
 //!
 //! A take that returns `None` tells its caller that it has found no free item. So the caller's
-//! limit ends only the wait for an item, and never a request. If servers do not answer, the take
-//! fails instead.
+//! limit ends only the wait for an item, and never a request. If servers do not answer, or other
+//! consumers keep getting the items first, the take fails instead.
 
 use std::{
     future::pending,
@@ -11,11 +11,16 @@ use std::{
     time::Duration,
 };
 
-use super::take::WaitLimit;
+use super::{entries::store::TIMED_OUT_UNAPPLIED, take::WaitLimit};
 use crate::{
+    Instant,
     client::{Client, Error, ErrorKind},
     recipes::support::futures::BoxFuture,
 };
+
+/// How long a take still competes for items after its limit. It is long enough for a burst of
+/// consumers with a limit of zero to get an item each.
+const RACE_GRACE: Duration = Duration::from_secs(1);
 
 pub(super) struct TimeLimit {
     /// Ends a wait for an item or for other consumers.
@@ -32,7 +37,8 @@ impl TimeLimit {
     /// After `limit`, the take waits for a server only until the client is cut off, and for at most
     /// the request timeout.
     pub(super) fn after(client: &Client, limit: Duration) -> Self {
-        let for_item = WaitLimit::after(client, limit);
+        let races = RaceLimit { start: client.driver_time(), limit, first_late_loss: None };
+        let for_item = WaitLimit::after(client, limit).with_races(races);
         let passed = client.sleep(limit);
         let client = client.clone();
         let overdue = async move {
@@ -42,7 +48,27 @@ impl TimeLimit {
                 Some(_) | None => Ok(()),
             }
         };
-        Self { for_item, for_server: WaitLimit::until(overdue) }
+        Self { for_item, for_server: WaitLimit::until(overdue).with_races(races) }
+    }
+}
+
+/// Ends a take that loses every race, as a distant consumer does beside nearer ones.
+#[derive(Clone, Copy)]
+pub(super) struct RaceLimit {
+    start: Instant,
+    limit: Duration,
+    /// The grace begins here and not at the limit, because an outage may lie in between.
+    first_late_loss: Option<Instant>,
+}
+
+impl RaceLimit {
+    pub(super) fn note_loss(&mut self, now: Instant) -> Result<(), Error> {
+        let is_late = now.saturating_since(self.start) >= self.limit;
+        if is_late && now.saturating_since(*self.first_late_loss.get_or_insert(now)) >= RACE_GRACE {
+            let message = "timed out: other consumers have taken each item first";
+            return Err(Error::from(TIMED_OUT_UNAPPLIED).with_message(message));
+        }
+        Ok(())
     }
 }
 

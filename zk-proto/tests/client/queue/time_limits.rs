@@ -56,6 +56,25 @@ fn after_its_limit_a_take_waits_for_an_overloaded_server_up_to_the_request_timeo
 }
 
 #[test]
+fn a_take_that_loses_every_race_fails_a_second_after_its_limit() {
+    for kind in all_kinds() {
+        run(async |env| {
+            let queue = kind.open(&env.client).keep_list_above(100);
+            queue.put("item").await.unwrap();
+            // Each listed entry is gone when the take reads it.
+            env.refuse_all(&[OpCode::GetData], ErrorCode::NoNode);
+            env.limit_replies_per_second(100);
+            let start = env.now();
+
+            let taken = queue.take_timeout(SECOND).await;
+
+            assert!(is_timed_out(&taken), "{kind:?}: {taken:?}");
+            assert!(env.now() >= start + 2 * SECOND && env.now() <= start + 4 * SECOND, "{kind:?}");
+        });
+    }
+}
+
+#[test]
 fn a_limit_of_zero_drains_a_queue_on_a_slow_server() {
     for kind in all_kinds() {
         for keep_list_above in [0, 100] {
