@@ -22,6 +22,7 @@ impl ClientState {
     /// Reports a write that the client has refused to queue.
     #[cold]
     pub(crate) fn report_refused_write(&mut self, error: Error, wakes: &mut DeferredWakes) {
+        self.requests.unseen_refusals -= 1;
         self.session.count_abandoned_writes(1);
         self.log_unobserved_failure(error, wakes);
     }

@@ -33,6 +33,21 @@ fn only_withdraw_and_its_own_time_limit_take_a_write_back() {
 }
 
 #[test]
+fn close_fails_while_the_future_of_an_unanswered_write_holds_its_error() {
+    run(async |env| {
+        let refused = env.client.create("/a", vec![0; 2 << 20]).send();
+        env.disconnect_at_next(OpCode::Create2, Lost::Request);
+        let lost = env.client.create("/a", b"").send();
+        env.wait_for_retries().await;
+
+        let incomplete = ErrorKind::CloseIncomplete { abandoned_writes: 2, is_confirmed: true };
+        assert_eq!(env.client.close().await, Err(incomplete.into()));
+        assert!(refused.await.is_err() && lost.await.is_err());
+        assert_eq!(env.client.close().await, Ok(()), "the program has seen both errors");
+    });
+}
+
+#[test]
 fn close_fails_after_a_dropped_write_that_no_server_has_answered() {
     let failures: [&dyn for<'a> Fn(&'a TestEnv) -> LocalBoxFuture<'a, ()>; 4] = [
         &|env| Box::pin(async { drop(env.client.create("/a", vec![0; 2 << 20]).send()) }),
