@@ -12,6 +12,10 @@ impl RecipeState {
         metrics
     }
 
+    pub(super) fn has_due_tasks(&self) -> bool {
+        false
+    }
+
     pub(super) fn unsent_writes(&self) -> usize {
         0
     }

@@ -28,7 +28,31 @@ pub(crate) struct UnsentWrite {
     _counter: Arc<()>,
 }
 
+/// Stands for a background task that the caller is about to spawn, so that a `close` in another
+/// thread waits for it.
+pub(crate) struct DueTask<'a>(&'a Client);
+
+impl Drop for DueTask<'_> {
+    fn drop(&mut self) {
+        self.0.session_ref.shared.with(|state, wakes| {
+            state.recipes.due_tasks -= 1;
+            if !state.is_open() {
+                state.close_if_drained();
+                state.wake_driver(wakes);
+            }
+        });
+    }
+}
+
 impl Client {
+    /// Returns `None` if the client accepts no more requests of this handle.
+    pub(crate) fn expect_task(&self) -> Option<DueTask<'_>> {
+        let mut state = self.session_ref.shared.lock();
+        state.check_accepts_requests(self.session_ref.kind).ok()?;
+        state.recipes.due_tasks += 1;
+        Some(DueTask(self))
+    }
+
     pub(crate) fn count_failure(&self, counter: fn(&mut RecipeCounts) -> &mut u64) {
         *counter(&mut self.session_ref.shared.lock().recipes.counts) += 1;
     }

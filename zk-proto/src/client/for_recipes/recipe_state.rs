@@ -32,6 +32,8 @@ pub(in crate::client) struct RecipeState {
     pub(super) job_counter: Option<Arc<()>>,
     /// Each [`UnsentWrite`](super::counts::UnsentWrite) holds a clone.
     pub(super) unsent_writes: Option<Arc<()>>,
+    /// The number of [`DueTask`](super::counts::DueTask) values.
+    pub(super) due_tasks: u32,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,
     /// The thread of each [step](super::steps) in progress.
@@ -50,6 +52,10 @@ pub(in crate::client) struct RecipeState {
 impl RecipeState {
     pub(in crate::client) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
         self.counts.add_to_metrics(self.refusals.add_to_metrics(metrics))
+    }
+
+    pub(in crate::client) fn has_due_tasks(&self) -> bool {
+        self.due_tasks > 0
     }
 
     pub(in crate::client) fn unsent_writes(&self) -> usize {

@@ -70,6 +70,7 @@ impl Store {
         fence: Option<Fence>,
         acl: Option<Arc<[Acl]>>,
     ) -> Result<Receiver<'_>, Error> {
+        let _due = self.client.expect_task().ok_or_else(|| client_ended_error(&self.client))?;
         // The task must not keep the session open, so it shares neither the client nor the cache.
         let mut store = self.with_path_and_format(self.path.clone(), self.name_format);
         store.client = Client::clone(&self.client.for_background());
@@ -77,7 +78,6 @@ impl Store {
             let name = Guid::new(&self.client, session).dashed();
             Receipt::new(&store.client, session, parent, &name, OnDrop::Delete)
         });
-        // The handover comes first, so that a `close` in another thread cannot miss the delete.
         let (sender, receiver) = handover::channel(self, &store.client, item.clone());
         // The tracker moves into the task, so `with_late_write_tracker` does not fit.
         let tracker = LateWriteTracker::begin(&self.client);
