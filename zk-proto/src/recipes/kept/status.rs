@@ -27,6 +27,8 @@ pub(super) struct SharedStatus {
     /// Set while a node that outlives the session lacks the caller's latest data, unless the
     /// caller has got an error for that data.
     pub(super) unsent: Option<Arc<UnsentWrite>>,
+    /// Whether `detach` has told the caller that the data may not be stored.
+    pub(super) has_detach_failed: bool,
     /// How many times the caller asked for a retry.
     pub(super) retry_requests: u64,
     /// Set once the caller has asked the task to stop keeping the node.
@@ -64,6 +66,7 @@ impl SharedStatus {
             is_accepted: false,
             own_mzxid: None,
             unsent,
+            has_detach_failed: false,
             retry_requests: 0,
             ending: None,
             at_drop: None,

@@ -435,3 +435,19 @@ fn close_reports_data_that_was_given_up_earlier_unless_the_caller_has_seen_its_e
         });
     }
 }
+
+#[test]
+fn data_for_which_detach_has_failed_does_not_fail_a_later_close() {
+    run_with_short_session(async |env| {
+        let kept = keep(&env.client, KeptMode::Persistent).await;
+        env.while_disconnected(async {
+            kept.set_data("done");
+            assert!(kept.detach().await.is_err());
+            env.sleep_ms(60_000).await;
+        })
+        .await;
+        env.wait_for_retries().await;
+
+        assert_eq!(env.client.close().await, Ok(()));
+    });
+}
