@@ -22,7 +22,7 @@ use super::{ChildrenCache, OnChange, OnForeign};
 use crate::{
     client::{Client, Error},
     path,
-    recipes::support::cleanup::child,
+    recipes::{support::cleanup::child, update::Witness},
     record::Acl,
 };
 
@@ -224,7 +224,7 @@ impl Discovery {
     #[doc(alias = "queryForNames")]
     pub async fn services(&self) -> Result<Vec<String>, Error> {
         match self.client.with_request_timeout(self.client.get_children(&self.base).retry_throttled()).await {
-            Ok((names, _)) => Ok(names.iter().map(str::to_string).collect()),
+            Ok((names, _)) => Ok(names.iter().filter(|name| !Witness::is_at(name)).map(str::to_string).collect()),
             Err(error) if error.is_server_code(crate::code::ErrorCode::NoNode) => Ok(Vec::new()),
             Err(error) => Err(self.client.at("Discovery::services", &self.base)(error)),
         }

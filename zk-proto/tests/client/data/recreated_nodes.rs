@@ -160,6 +160,26 @@ fn the_pin_of_another_client_stops_no_take_ack_or_removal() {
 }
 
 #[test]
+fn a_pin_is_no_member_or_service_and_keeps_no_barrier_or_kept_node() {
+    run(async |env| {
+        for path in ["/app", "/app/round", "/app/services"] {
+            env.client.create(path, b"").await.unwrap();
+        }
+        let barrier = Barrier::new(&env.client, "/app/barrier").unwrap();
+        barrier.set().await.unwrap();
+        let kept = KeptNode::new(&env.client, "/app/kept").unwrap().mode(KeptMode::Persistent).keep().await.unwrap();
+        pin_children(&env, "/app").await;
+
+        let discovery = zk_proto::recipes::discovery::Discovery::new(&env.client, "/app/services").unwrap();
+        assert_eq!(discovery.services().await, Ok(Vec::new()));
+        let round = DoubleBarrier::new(&env.client, "/app/round", 2).unwrap();
+        assert!(round.enter_timeout(SECOND).await.unwrap().is_none());
+        assert_eq!((barrier.remove().await, kept.remove().await), (Ok(()), Ok(())));
+        assert_eq!((env.data("/app/barrier"), env.data("/app/kept")), (None, None));
+    });
+}
+
+#[test]
 fn a_client_that_can_pin_nothing_deletes_nodes_that_another_has_pinned() {
     run(async |env| {
         for letter in ["a", "b", "c"] {
