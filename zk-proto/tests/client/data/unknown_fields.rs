@@ -309,3 +309,55 @@ fn publish_after_keeps_unknown_settings_and_publish_removes_them() {
         assert_eq!(followed.caught_up().await.unwrap().value(), Some(&settings("4")));
     });
 }
+
+#[test]
+fn an_object_that_takes_the_key_of_another_does_not_get_its_fields() {
+    type Rates = BTreeMap<String, Rate>;
+    let promote = |old: &mut Rates| {
+        let standby = old.remove("standby").unwrap();
+        old.insert("primary".into(), standby);
+    };
+    let swap = |old: &mut Rates| old.values_mut().for_each(|value| value.rate = 3 - value.rate);
+
+    for standby in [r#"{"rate":2}"#, r#"{"rate":2,"x":2}"#] {
+        let stored = format!(r#"{{"primary":{{"rate":1,"x":1}},"standby":{standby}}}"#);
+        assert_refused(&stored, promote, "x");
+        assert_refused(&stored, swap, "x");
+    }
+    // Here it makes no difference whether the objects have moved.
+    let equal = r#"{"primary":{"rate":1,"x":1},"standby":{"rate":2,"x":1}}"#;
+    assert_eq!(updated(equal, swap), r#"{"primary":{"rate":2,"x":1},"standby":{"rate":1,"x":1}}"#);
+}
+
+#[test]
+fn a_new_variant_keeps_no_field_that_only_the_old_one_reads() {
+    #[derive(Serialize, Deserialize)]
+    #[serde(tag = "state")]
+    enum Job {
+        Running {
+            host: String,
+            #[serde(default, skip_serializing_if = "Option::is_none")]
+            error: Option<String>,
+        },
+        Stopped {
+            at: u32,
+        },
+        Done,
+    }
+    let stored = r#"{"state":"Running","host":"a","error":null}"#;
+
+    assert_eq!(updated(stored, |old: &mut Job| *old = Job::Stopped { at: 1 }), r#"{"state":"Stopped","at":1}"#);
+    assert_eq!(updated(stored, |old: &mut Job| *old = Job::Done), r#"{"state":"Done"}"#);
+}
+
+#[test]
+fn a_field_that_the_type_only_writes_gets_its_new_value() {
+    #[derive(Serialize, Deserialize)]
+    struct Cart {
+        items: u32,
+        #[serde(skip_deserializing)]
+        total: u32,
+    }
+
+    assert_eq!(updated(r#"{"items":1,"total":5}"#, |old: &mut Cart| old.items = 0), r#"{"items":0,"total":0}"#);
+}

@@ -73,7 +73,8 @@ use crate::recipes::{
 ///   only in such fields;
 /// * both remove a known field from an object that has one and add another, as a change of the
 ///   variant does;
-/// * move an object that has one to another key or list, or overwrite the field.
+/// * move an object so that it would lose one or get another object's, or overwrite the field. An
+///   edit counts as a move if it gives one object the value that another object loses.
 ///
 /// Then add the field to the type, or remove the old object in a write of its own. Adding, removing
 /// and reordering elements work as usual.

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{
     CodecError,
-    tree::{Child, Kind, Node},
+    tree::{Child, Kind, Node, Usage},
 };
 
 /// How to find the stored text of a value that the type writes under another name, or at another
@@ -63,25 +63,47 @@ const REPLACES_OBJECT: &str = "replaces the object that has it";
 
 type Ref<'a> = &'a Node<'a>;
 
+/// The text to store.
+pub(super) struct Patched {
+    pub(super) text: String,
+    /// Whether a changed object has kept a respelled field, which its new variant may not know.
+    pub(super) may_have_leftover: bool,
+}
+
 pub(super) fn apply<'a>(
     strategy: Strategy,
     stored: Ref<'a>,
     known: Ref<'a>,
     new: Ref<'a>,
-) -> Result<String, Uncertain<'a>> {
-    let mut patch = Patch { strategy, removed: BTreeMap::new(), added: BTreeSet::new() };
+) -> Result<Patched, Uncertain<'a>> {
+    let mut patch = Patch { strategy, moves: BTreeMap::new(), may_have_leftover: false };
     let text = patch.value(stored, known, new)?;
-    let moved = patch.removed.iter().find(|(hash, _)| patch.added.contains(hash));
-    refuse(moved.map(|(_, field)| *field), "moves the object that has it, or adds an equal one")?;
-    Ok(text)
+    refuse(patch.moves.values().find_map(Move::field_at_stake), "moves an object, or adds an equal one")?;
+    Ok(Patched { text, may_have_leftover: patch.may_have_leftover })
 }
 
 struct Patch<'a> {
     strategy: Strategy,
-    /// An unknown field of each removed value that has one, by the value's hash.
-    removed: BTreeMap<u64, &'a str>,
-    /// The hashes of the added lists and objects, at any depth.
-    added: BTreeSet<u64>,
+    /// By the `unordered_hash` of the known value.
+    moves: BTreeMap<u64, Move<'a>>,
+    may_have_leftover: bool,
+}
+
+/// The places that one list or object has left or reached. If there are both, it may have moved.
+#[derive(Default)]
+struct Move<'a> {
+    has_left: bool,
+    has_arrived: bool,
+    /// An unknown field at each place, by the hash of all its unknown fields.
+    unknown: BTreeMap<u64, Option<&'a str>>,
+}
+
+impl<'a> Move<'a> {
+    /// Returns a field that would be lost, or be given to another object, if this is a move.
+    fn field_at_stake(&self) -> Option<&'a str> {
+        let is_uncertain = self.has_left && self.has_arrived && self.unknown.len() > 1;
+        self.unknown.values().find_map(|field| field.filter(|_| is_uncertain))
+    }
 }
 
 impl<'a> Patch<'a> {
@@ -90,7 +112,14 @@ impl<'a> Patch<'a> {
             return Ok(stored.text.to_owned());
         }
         match (stored.kind, known.kind, new.kind) {
-            (Kind::Object, Kind::Object, Kind::Object) => return self.object(stored, known, new),
+            (Kind::Object, Kind::Object, Kind::Object) => {
+                // This is an edit, unless the new value has left another place.
+                if known.unordered_hash != new.unordered_hash {
+                    self.remove(stored, known);
+                    self.note_place(new, Some(stored)).has_arrived = true;
+                }
+                return self.object(stored, known, new);
+            }
             (Kind::List, Kind::List, Kind::List) => return self.list(stored, known, new),
             // The type converts what it reads, so this may be an edit of the stored object.
             _ if stored.kind != known.kind && new.text != "null" => refuse(stored.unknown_field(), REPLACES_OBJECT)?,
@@ -99,15 +128,22 @@ impl<'a> Patch<'a> {
         Ok(self.add(new).to_owned())
     }
 
+    /// `stored` is the text that the place has, or `None` for a new place.
+    fn note_place(&mut self, value: Ref<'a>, stored: Option<Ref<'a>>) -> &mut Move<'a> {
+        let places = self.moves.entry(value.unordered_hash).or_default();
+        places.unknown.insert(stored.map_or(0, Node::unknown_hash), stored.and_then(Node::unknown_field));
+        places
+    }
+
     fn remove(&mut self, stored: Ref<'a>, known: Ref<'a>) {
-        if let Some(field) = stored.unknown_field() {
-            self.removed.insert(known.unordered_hash, field);
+        if stored.kind != Kind::Scalar {
+            self.note_place(known, Some(stored)).has_left = true;
         }
     }
 
     fn add(&mut self, new: Ref<'a>) -> &'a str {
         if new.kind != Kind::Scalar {
-            self.added.insert(new.unordered_hash);
+            self.note_place(new, None).has_arrived = true;
         }
         for value in new.values() {
             self.add(value);
@@ -130,6 +166,8 @@ impl<'a> Patch<'a> {
             let name = spelling.aliases.get(&*field.name).copied().unwrap_or(&field.name);
             written.insert(name);
             let value = match (fields.known.get(name), fields.new.get(name)) {
+                // The type computes this field, and never reads it.
+                (Some(_), Some(new)) if field.value.usage.get() == Usage::Ignored => new.text.to_owned(),
                 (Some(known), Some(new)) => self.value(&field.value, known, new)?,
                 (Some(known), None) => {
                     self.remove(&field.value, known);
@@ -151,6 +189,8 @@ impl<'a> Patch<'a> {
             };
             children.push([field.lead, &value].concat());
         }
+
+        self.may_have_leftover |= first_respelled.is_some();
 
         let indent = stored.children.last().map_or("", Child::indent);
         let is_due = |name: &str| !written.contains(name) && (spelling.is_replaced || fields.is_changed(name));
@@ -283,7 +323,9 @@ impl<'a> Spelling<'a> {
         let (has_lost, has_gained) = (fields.has_lost_name(), fields.has_gained_name());
         let is_replaced = match strategy {
             Strategy::Literal | Strategy::Paired => has_unpaired_reordering,
-            Strategy::Respell => may_be_affected || (has_lost && has_gained) || (has_gained && !respelled.is_empty()),
+            Strategy::Respell => {
+                may_be_affected || (has_lost && has_gained) || ((has_lost || has_gained) && !respelled.is_empty())
+            }
             Strategy::Complete => true,
         };
         Self { aliases, may_be_affected, is_replaced }

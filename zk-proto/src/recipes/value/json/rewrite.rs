@@ -14,7 +14,7 @@ use serde_json::Error;
 
 use super::{
     CodecError,
-    patch::{self, Strategy, Uncertain},
+    patch::{self, Patched, Strategy, Uncertain},
     redacted_error,
     tree::{self, Node, Usage},
     unknown_fields,
@@ -36,23 +36,40 @@ fn rewrite_with(
 ) -> Result<String, CodecError> {
     // The value cannot have been computed from data that the type rejects.
     let Ok(known_text) = recode(stored_text) else { return Ok(new_text.to_owned()) };
+    // The usual case: the type has written the text, so it has nothing to keep but the order of a
+    // `HashMap`.
+    if known_text == stored_text && tree::has_same_order(stored_text, new_text, 0) {
+        return Ok(new_text.to_owned());
+    }
     let stored = Node::parse(stored_text).map_err(redacted_error)?;
     let known = Node::parse(&known_text).map_err(redacted_error)?;
     let new = Node::parse(new_text).map_err(redacted_error)?;
     let decoded_hash = |text: &str| Node::parse(&recode(text)?).map(|value| value.unordered_hash);
 
-    if !record_usage(Recorder(&stored)) {
-        // Leaves every field to the probes.
-        stored.usage.set(Usage::Buffered);
-    }
-    unknown_fields::mark(&stored, &known, &|text| decoded_hash(text).is_ok_and(|hash| hash == known.unordered_hash));
+    let mark_unknown_fields = |stored: &Node<'_>, known: &Node<'_>| {
+        if !record_usage(Recorder(stored)) {
+            // Leaves every field to the probes.
+            stored.usage.set(Usage::Buffered);
+        }
+        unknown_fields::mark(stored, known, &|text| decoded_hash(text).is_ok_and(|hash| hash == known.unordered_hash));
+    };
+    mark_unknown_fields(&stored, &known);
+    // A field of the old variant would be unknown to the new one, and block the next change.
+    let has_leftover = |text: &str| {
+        Node::parse(text).is_ok_and(|patched| {
+            mark_unknown_fields(&patched, &new);
+            !patched.unknown_names().is_subset(&stored.unknown_names())
+        })
+    };
 
     // A type may change a value as it reads it, for example by trimming a string.
     let is_new_value = |hash| hash == new.unordered_hash || decoded_hash(new_text).is_ok_and(|new| hash == new);
     let mut uncertain = None;
     for strategy in Strategy::ALL {
         match patch::apply(strategy, &stored, &known, &new) {
-            Ok(text) if decoded_hash(&text).is_ok_and(is_new_value) => {
+            Ok(Patched { text, may_have_leftover })
+                if decoded_hash(&text).is_ok_and(is_new_value) && !(may_have_leftover && has_leftover(&text)) =>
+            {
                 return Ok(tree::replace(stored_text, &[stored.text], &text));
             }
             Ok(_) => {}

@@ -2,7 +2,7 @@
 
 use std::{
     cell::Cell,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     hash::{DefaultHasher, Hash, Hasher},
 };
@@ -67,10 +67,7 @@ impl<'a> Node<'a> {
 
     /// `text` is valid JSON without white space around it.
     fn new(text: &'a str, depth: usize) -> Self {
-        let is_container = depth < MAX_DEPTH && text.starts_with(['[', '{']);
-        // This fails only for a name with a lone surrogate, inside a value that the type skips.
-        let split = is_container.then(|| serde_json::Deserializer::from_str(text).deserialize_any(Split).ok());
-        let (kind, parts) = split.flatten().unwrap_or((Kind::Scalar, Vec::new()));
+        let (kind, parts) = split(text, depth);
         let mut children = Vec::with_capacity(parts.len());
         let mut end = 0;
         for (name, value) in parts {
@@ -112,6 +109,26 @@ impl<'a> Node<'a> {
         combine(self.kind, self.text, known.map(|child| hash_of((&child.name, child.value.known_hash()))))
     }
 
+    /// Returns a hash of the unknown fields at any depth, or 0 if there are none.
+    pub(super) fn unknown_hash(&self) -> u64 {
+        let hashes = self.children.iter().filter_map(|Child { name, value, .. }| {
+            let hash = if value.is_unknown.get() { value.hash } else { value.unknown_hash() };
+            (hash != 0).then(|| hash_of((name, hash)))
+        });
+        hashes.fold(0, u64::wrapping_add)
+    }
+
+    /// Returns the names of the unknown fields at any depth.
+    pub(super) fn unknown_names(&self) -> BTreeSet<&str> {
+        let mut names = BTreeSet::new();
+        let mut parents = vec![self];
+        while let Some(parent) = parents.pop() {
+            names.extend(parent.children.iter().filter(|child| child.value.is_unknown.get()).map(|child| &*child.name));
+            parents.extend(parent.values().filter(|value| !value.is_unknown.get()));
+        }
+        names
+    }
+
     /// Returns the name of an unknown field at any depth.
     pub(super) fn unknown_field(&self) -> Option<&str> {
         self.children.iter().find_map(Child::unknown_field)
@@ -135,6 +152,30 @@ impl Child<'_> {
     pub(super) fn indent(&self) -> &str {
         &self.lead[..self.lead.len() - self.lead.trim_start().len()]
     }
+}
+
+/// Returns the names and texts of a value's children.
+fn split(text: &str, depth: usize) -> (Kind, Vec<(String, &RawValue)>) {
+    let is_container = depth < MAX_DEPTH && text.starts_with(['[', '{']);
+    // This fails only for a name with a lone surrogate, inside a value that the type skips.
+    let split = is_container.then(|| serde_json::Deserializer::from_str(text).deserialize_any(Split).ok());
+    split.flatten().unwrap_or((Kind::Scalar, Vec::new()))
+}
+
+/// Returns whether the fields that both texts have are in the same order, at any depth. It builds
+/// no tree, and does not look into equal parts.
+pub(super) fn has_same_order(old: &str, new: &str, depth: usize) -> bool {
+    if old == new {
+        return true;
+    }
+    let ((old_kind, old), (new_kind, new)) = (split(old, depth), split(new, depth));
+    let recurse = |old: &RawValue, new: &RawValue| has_same_order(old.get(), new.get(), depth + 1);
+    if (old_kind, new_kind) != (Kind::Object, Kind::Object) {
+        return old.iter().zip(&new).all(|((_, old), (_, new))| recurse(old, new));
+    }
+    let positions = BTreeMap::from_iter(old.iter().enumerate().map(|(position, (name, _))| (name, position)));
+    let common = Vec::from_iter(new.iter().filter_map(|(name, new)| Some((*positions.get(name)?, new))));
+    common.is_sorted_by_key(|(position, _)| *position) && common.iter().all(|(at, new)| recurse(old[*at].1, new))
 }
 
 /// Returns `text` with each of `parts` replaced. They are disjoint slices of it, in their order.
