@@ -15,7 +15,7 @@ use std::{
 
 use zk_blocking::Dialer;
 use zk_proto::{
-    Instant, Next, Pump, Server, Session, Stage,
+    Instant, Machine, Next, Pump, Server, Session, Stage,
     internal::{Network, PumpDialer},
     session::{Event, State},
 };

@@ -11,6 +11,7 @@ use std::{
 use tokio::time::{sleep, timeout};
 use zk_proto::{
     Acl, AuthInfo, Client, ErrorCode, ErrorKind,
+    acl::Perms,
     recipes::{LockStatus, Partitioner, Share, ensure_path},
 };
 use zk_testing::tokio::Cluster;
@@ -246,7 +247,7 @@ async fn next_fails_while_the_server_refuses_the_member_and_succeeds_afterwards(
         let share = Partitioner::new(&client, "/consumers", ["p0"]).unwrap().join("m0").unwrap();
 
         for _ in 0..2 {
-            let next = tokio::time::timeout(MINUTE, share.next()).await.expect("the call ends");
+            let next = timeout(MINUTE, share.next()).await.expect("the call ends");
             assert_eq!(next.unwrap_err().code(), Some(ErrorCode::NoAuth), "{denied:?} at {path}");
         }
 

@@ -67,7 +67,8 @@ fn detach_fails_if_the_data_is_refused() {
         assert_eq!(kept.detach().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
 
         env.wait_for_retries().await;
-        assert_ends_with(&env, "running", 1);
+        // The caller has got the error, so `close` need not repeat it.
+        assert_ends_with(&env, "running", 0);
     });
 }
 
@@ -144,7 +145,7 @@ fn pending_data_outlasts_an_outage_but_not_its_session() {
             env.sleep_ms(60_000).await;
 
             assert_ends_with(env, stored, abandoned_writes);
-            assert_eq!(env.client.close().await, Ok(()));
+            assert_eq!(env.client.close().await, if expires { incomplete(1, true) } else { Ok(()) });
             assert_ends_with(env, stored, abandoned_writes);
         });
     }

@@ -398,7 +398,7 @@ fn close_reconnects_only_for_ephemeral_nodes_and_queued_writes() {
                 if has_write {
                     drop(env.client.create("/last", b"").send());
                 }
-                timed(&env, async { assert_eq!(env.client.close().await.is_ok(), has_node || has_write) }).await
+                timed(&env, async { assert_eq!(env.client.close().await, Ok(())) }).await
             };
 
             let (took, ()) = zip(close, env.while_disconnected(env.sleep_ms(1_500))).await;

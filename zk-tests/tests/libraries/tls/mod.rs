@@ -374,7 +374,7 @@ fn a_session_connects_with_a_custom_rustls_config() {
 
 #[test]
 fn a_client_certificate_counts_as_credentials() {
-    use zk_proto::{Config, ConnectString, client::Builder, request::Create, session::SubmitOptions};
+    use zk_proto::{Config, ConnectString, client::Builder, request::Create2, session::SubmitOptions};
 
     let authority = Authority::new("an authority");
     let own = authority.issue(["billing"]);
@@ -386,7 +386,7 @@ fn a_client_certificate_counts_as_credentials() {
         let mut bare = Secured::new(Session::<()>::new(config, [7; 32]), Some(tls.clone()));
         let (client, _driver) = Builder::new(servers).unwrap().tls(tls.clone()).build([7; 32]);
 
-        let submitted = bare.get_mut().submit(&Create::new("/node", b""), (), SubmitOptions::default());
+        let submitted = bare.get_mut().submit(&Create2::new("/node", b""), (), SubmitOptions::default());
         let sent = std::pin::pin!(client.create("/node", b"").send()).poll(&mut Context::from_waker(Waker::noop()));
 
         assert_eq!(format!("{submitted:?}").contains("AclNeeded"), needs_acl, "{servers}: {submitted:?}");
