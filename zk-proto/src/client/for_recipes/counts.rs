@@ -10,14 +10,12 @@ pub(crate) struct RecipeCounts {
     pub(crate) leaderships_lost: u64,
     /// Failures to keep a node in existence, such as a service registration.
     pub(crate) kept_node_failures: u64,
-    /// The number of candidates that have led outside `lead` for a session timeout.
-    idle_leaders: usize,
 }
 
 impl RecipeCounts {
     pub(super) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
-        let Self { locks_lost, leaderships_lost, kept_node_failures, idle_leaders } = *self;
-        Metrics { locks_lost, leaderships_lost, kept_node_failures, idle_leaders, ..metrics }
+        let Self { locks_lost, leaderships_lost, kept_node_failures } = *self;
+        Metrics { locks_lost, leaderships_lost, kept_node_failures, ..metrics }
     }
 }
 
@@ -60,11 +58,6 @@ impl Client {
     #[cfg(feature = "tracing")]
     pub(crate) fn standby(&self) -> &crate::client::state::standby::Standby {
         &self.session_ref.shared.standby
-    }
-
-    /// Lets `change` update [`Metrics::idle_leaders`].
-    pub(crate) fn with_idle_leaders(&self, change: impl FnOnce(&mut usize)) {
-        change(&mut self.session_ref.shared.lock().recipes.counts.idle_leaders);
     }
 
     /// Counts a write that a recipe has given up. Does nothing once the client has closed, and has

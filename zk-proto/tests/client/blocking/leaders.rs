@@ -42,7 +42,6 @@ async fn a_dropped_future_gives_up_the_term_once_the_closure_returns() {
     cancel(candidate.lead_blocking(|_, hold| work(hold))).await;
 
     gate.assert_keeps(&cluster, term.path()).await;
-    assert_eq!(client.metrics().idle_leaders, 0);
 }
 
 #[tokio::test(start_paused = true)]

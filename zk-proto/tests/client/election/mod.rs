@@ -10,6 +10,7 @@ mod edge_cases;
 mod faults;
 #[cfg(feature = "test-hooks")]
 mod handover;
+mod idle_leaders;
 mod late_writes;
 mod node_prefix;
 mod outages;
