@@ -170,7 +170,7 @@ fn a_pin_is_no_member_or_service_and_keeps_no_barrier_or_kept_node() {
         let kept = KeptNode::new(&env.client, "/app/kept").unwrap().mode(KeptMode::Persistent).keep().await.unwrap();
         pin_children(&env, "/app").await;
 
-        let discovery = Discovery::new(&env.client, "/app/services").unwrap();
+        let discovery = discovery::Discovery::new(&env.client, "/app/services").unwrap();
         assert_eq!(discovery.services().await, Ok(Vec::new()));
         let round = DoubleBarrier::new(&env.client, "/app/round", 2).unwrap();
         assert!(matches!(round.enter_within(SECOND).await.unwrap_err().kind(), ErrorKind::NotAcquired { .. }));
