@@ -132,7 +132,12 @@ impl Deletion {
     }
 
     async fn run(mut self, reread: Option<Reread>, reply: ResponseFuture<()>, handover: Sender) {
-        let outcome = self.find_outcome(reread, reply, &handover).await;
+        let mut outcome = self.find_outcome(reread, reply, &handover).await;
+        if matches!(outcome, Ok(DeleteOutcome::Taken(Taken::Unknown(_))))
+            && Box::pin(self.finds_receipt_later(&handover)).await
+        {
+            outcome = Ok(self.taken(Taken::Item));
+        }
         // Dropping the receipt deletes it.
         let is_exact = self.receipt.take().is_some();
         let Ok(DeleteOutcome::Taken(taken)) = outcome else { return handover.miss(outcome) };
@@ -279,6 +284,27 @@ impl Deletion {
         // If a late copy of the delete arrived, it would remove an entry of the same name.
         self.name = Name::NEW;
         self.resolve_by_entry().await
+    }
+
+    /// Looks for the receipt again after the server has refused that, for as long as no take waits.
+    /// Only a certain item can be put back.
+    async fn finds_receipt_later(&self, handover: &Sender) -> bool {
+        let Some(receipt) = &self.receipt else { return false };
+        let client = &self.store.client;
+        let find = async {
+            let mut backoff = Backoff::SHORT;
+            while client.session() == Some(self.session) && backoff.wait(client).await.is_ok() {
+                if let Ok(found) = client.exists(receipt.path()).in_session(self.session).await {
+                    return found.is_some();
+                }
+            }
+            false
+        };
+        first! {
+            () = handover.wanted() => false,
+            () = wait_for_close(client) => false,
+            is_found = find => is_found,
+        }
     }
 
     /// Decides whether to resend again after a resend has failed with `error`.

@@ -112,6 +112,11 @@ impl Sender {
         self.0.wait_for(|handover| (handover.waiting_takes == 0).then_some(())).await;
     }
 
+    /// Waits until a take waits for the item.
+    pub(super) async fn wanted(&self) {
+        self.0.wait_for(|handover| (handover.waiting_takes > 0).then_some(())).await;
+    }
+
     /// Waits until a take has returned the item.
     pub(super) async fn collected(&self) {
         self.0.wait_for(|handover| handover.is_settled().then_some(())).await;
@@ -214,7 +219,10 @@ struct WaitingTake(Observable<Handover>);
 
 impl WaitingTake {
     fn new(handover: Observable<Handover>) -> Self {
-        handover.with(|handover| handover.waiting_takes += 1);
+        handover.update(|handover| {
+            handover.waiting_takes += 1;
+            true
+        });
         Self(handover)
     }
 

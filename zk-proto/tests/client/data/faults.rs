@@ -134,11 +134,12 @@ fn unique_writes_are_confirmed_after_a_lost_reply() {
         let value = SharedValue::new(&env.client, "/value", Utf8).unwrap().unique_writes();
         let map = SharedMap::new(&env.client, "/map", Utf8).unwrap().unique_writes();
         for text in ["first", "second"].map(String::from) {
-            // Let both caches catch up, because `compare_and_set` needs an up-to-date view.
+            // Let each cache catch up, because `compare_and_set` needs an up-to-date view.
             env.wait_for_retries().await;
             let set =
                 env.write_unless_lost(async || value.compare_and_set(&value.current().unwrap(), &text).await).await;
             assert!(set.is_some() || !env.can_determine_outcome());
+            env.wait_for_retries().await;
             let set =
                 env.write_unless_lost(async || map.compare_and_set(&map.current().unwrap(), "a", &text).await).await;
             assert!(set.is_some() || !env.can_determine_outcome());

@@ -167,6 +167,8 @@ fn the_scheme_ensemble_is_no_reason_to_name_an_acl() {
     assert!(created.is_pending());
 
     let _added = server.start(client.add_auth(AuthInfo::digest("app", "made-up")).into_future());
-    let mut refused = server.start(client.create("/b", b"").into_future());
-    assert_eq!(refused.result().err(), Some(ErrorKind::Invalid(Box::new(InvalidRequest::AclNeeded)).into()));
+    let Poll::Ready(created) = ManualTask::new(client.create("/b", b"")).poll() else {
+        panic!("the create was queued")
+    };
+    assert_refused(created, InvalidRequest::AclNeeded);
 }

@@ -83,7 +83,11 @@ impl Queries for (Candidate, Term) {
             wait("changed", async { candidate.changed(&Leadership::Leading(term.clone())).await }),
             // Unlike a lock guard's `lost`, this one only waits.
             wait("lost", candidate.lost(term)),
-            wait("lead", candidate.lead(|_| pending::<()>())),
+            wait("lead", async {
+                _ = candidate.lead(|_| pending::<()>()).await;
+                // Otherwise the candidate would be idle, and give up its node.
+                poll_once(candidate.gained()).await.is_some()
+            }),
         ]
     }
 }

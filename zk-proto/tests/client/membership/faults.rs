@@ -9,12 +9,19 @@ use crate::{
 fn a_partitioner_regains_a_lost_partition() {
     with_each_refusal_or_write_fault(async |env| {
         let ours = Partitioner::new(&env.client, "/a", ["p"]).unwrap().join("us").unwrap();
-        let partition = ours.next().await.unwrap();
+        let next = async || {
+            let next = ours.next().await;
+            if next.is_err() {
+                env.wait_for_retries().await;
+            }
+            next
+        };
+        let partition = env.retry_once(&next).await;
         env.delete_holder_node(partition.held().path()).await;
         assert_eq!(partition.ended().await, PartitionEnd::Lost(Loss::Removed));
         drop(partition);
 
-        assert_eq!(ours.next().await.unwrap().name(), "p");
+        assert_eq!(env.retry_once(&next).await.name(), "p");
     });
 }
 

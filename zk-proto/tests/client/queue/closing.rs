@@ -81,6 +81,8 @@ fn after_any_fault_close_has_put_the_item_back_or_fails() {
 fn close_fails_if_the_consumer_may_not_put_the_item_back() {
     for is_exact in [false, true] {
         run(async |env| {
+            // The server would delete an empty container, and its ACL with it.
+            env.other_client.create("/q", b"").await.unwrap();
             put_item(&env).await;
             env.other_client.set_acl("/q", &[Acl::anyone(Perms::READ | Perms::DELETE)]).await.unwrap();
             assert!(poll_until_deleted(&env, Box::pin(queue(&env.client, is_exact).take()).as_mut()).await);

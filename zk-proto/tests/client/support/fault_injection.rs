@@ -138,8 +138,8 @@ fn run_plan<F: Future<Output = ()>>(
 
         assert_eq!(env.faults().len(), planned, "not every planned fault was injected");
         if env.client.state() != State::Ended(End::Closed) {
-            let has_new_session = env.client.session() != session;
-            assert_eq!(has_new_session, env.has_lost_session());
+            let is_session_gone = env.client.session() != session || env.client.state() == State::Ended(End::Expired);
+            assert_eq!(is_session_gone, env.has_lost_session());
         }
         assert_eq!(env.ephemerals(), [""; 0], "ephemeral nodes are left");
         assert_eq!(env.client.metrics().undeleted_nodes, 0);

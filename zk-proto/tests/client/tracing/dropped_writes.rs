@@ -12,6 +12,7 @@ fn each_kind_of_failure_is_logged_with_its_path() {
     record(async |env, recorder| {
         env.client.create("/app", b"").await.unwrap();
         let client = env.client.chroot("/app").unwrap();
+        recorder.take_matching("could not connect");
 
         drop(client.set_data("/missing", DATA).send());
         env.sleep_ms(10).await;
