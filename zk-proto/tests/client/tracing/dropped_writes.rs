@@ -29,7 +29,7 @@ fn each_kind_of_failure_is_logged_with_its_path() {
         recorder.assert_one_warning(&["future was dropped", r#""/app/c""#]);
 
         drop(client.create("/large", vec![0; 2 << 20]).send());
-        recorder.assert_one_warning(&["future was dropped", r#""/app/large""#, "send_frame_bytes"]);
+        recorder.assert_one_warning(&["future was dropped", r#""/app/large""#, "it was not sent"]);
     });
 }
 
