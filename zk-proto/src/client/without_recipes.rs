@@ -44,8 +44,6 @@ impl ClientState {
         false
     }
 
-    pub(super) fn forget_own_steps(&mut self, _: &mut DeferredWakes) {}
-
     pub(super) fn update_session_has_guards(&mut self) {}
 
     pub(super) fn guard_deadline(&self) -> Option<Instant> {
@@ -53,4 +51,10 @@ impl ClientState {
     }
 
     pub(super) fn handle_guard_timeout(&mut self) {}
+}
+
+impl super::Client {
+    pub(super) fn leaves_work_running(&self) -> impl Future<Output = bool> + Send + use<> {
+        core::future::ready(false)
+    }
 }

@@ -9,9 +9,13 @@ use std::sync::Arc;
 use crate::{
     client::{
         Client,
-        state::{ClientState, deferred_wakes::DeferredWakes, shutdown::Phase, task_queue::BoxedTask},
+        state::{ClientState, deferred_wakes::DeferredWakes, task_queue::BoxedTask},
     },
-    system::parking::{self, Parker},
+    system::{
+        ThreadId,
+        parking::{self, Parker},
+        thread_id,
+    },
 };
 
 /// See [`Driver::set_turn_spawner`](crate::client::Driver::set_turn_spawner).
@@ -22,6 +26,9 @@ pub(in crate::client) struct Closures {
     running: u32,
     /// Whether the client closes as soon as no closure is running.
     is_close_requested: bool,
+    /// How many of them have lost their guard during a close.
+    lost: u32,
+    threads: Vec<ThreadId>,
     pub(in crate::client) turn_spawner: Option<TurnSpawner>,
 }
 
@@ -35,11 +42,28 @@ impl Closures {
     pub(super) fn are_running(&self) -> bool {
         self.running > 0
     }
+
+    /// Returns whether the caller of `close` must not wait for the closures. After a loss, the next
+    /// holder may start at any moment, and the program must be able to exit before that.
+    pub(super) fn forbid_waiting(&self) -> bool {
+        self.lost > 0 || self.threads.contains(&thread_id())
+    }
 }
 
 /// Keeps the session open until it is dropped.
 #[derive(Debug)]
-pub(crate) struct RunningClosure(Client);
+pub(crate) struct RunningClosure {
+    client: Client,
+    thread: Option<ThreadId>,
+}
+
+impl RunningClosure {
+    /// Notes that the closure runs in this thread, where `close` would wait for itself.
+    pub(crate) fn enter(&mut self) {
+        let thread = *self.thread.insert(thread_id());
+        self.client.session_ref.shared.lock().recipes.closures.threads.push(thread);
+    }
+}
 
 impl Client {
     /// Returns `None` if the client is closing.
@@ -49,7 +73,7 @@ impl Client {
             return None;
         }
         state.recipes.closures.running += 1;
-        Some(RunningClosure(self.clone()))
+        Some(RunningClosure { client: self.clone(), thread: None })
     }
 
     /// Returns whether the client is closing or has ended, even if it still waits for closures.
@@ -61,21 +85,15 @@ impl Client {
         self.states().wait_until(ClientState::is_close_requested).await;
     }
 
-    /// Waits for as long as a closing client waits for closures.
-    pub(crate) async fn wait_for_close_timeout(&self) {
-        let limit = self.session_ref.shared.lock().session.config().close_wait();
-        _ = self.sleep(limit).await;
-    }
-
-    /// Stops waiting for the closures. The client disconnects, and lets its session expire.
-    pub(crate) fn close_beside_closures(&self) {
-        self.session_ref.shared.with(|state, wakes| {
-            if state.is_open() {
-                state.begin_draining(wakes);
-                state.phase = Phase::Draining { deadline: Some(state.now()) };
-                state.close_if_drained();
-            }
+    /// Lets the callers of `close` return until `closure_returned` completes.
+    pub(crate) async fn fail_close_until(&self, closure_returned: impl Future<Output = ()>) {
+        let shared = &self.session_ref.shared;
+        shared.with(|state, wakes| {
+            state.recipes.closures.lost += 1;
+            state.states.wake_all(wakes);
         });
+        closure_returned.await;
+        shared.lock().recipes.closures.lost -= 1;
     }
 
     pub(crate) fn spawn_thread(&self, work: impl FnOnce(Parker) + Send + 'static) {
@@ -89,8 +107,9 @@ impl Client {
 
 impl Drop for RunningClosure {
     fn drop(&mut self) {
-        self.0.session_ref.shared.with(|state, wakes| {
+        self.client.session_ref.shared.with(|state, wakes| {
             state.recipes.closures.running -= 1;
+            state.recipes.closures.threads.retain(|thread| Some(*thread) != self.thread);
             if state.recipes.closures.is_close_requested {
                 state.close(wakes);
             }

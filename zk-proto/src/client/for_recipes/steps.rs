@@ -3,13 +3,19 @@
 //! A *step* is one poll of the work of `run` or `lead`. Nothing can interrupt it. Work that waits
 //! at an `.await` is in no step, and takes no further one once the client closes.
 
-use core::{future::poll_fn, pin::pin, task::Poll};
+use core::{
+    future::poll_fn,
+    pin::{Pin, pin},
+    task::Poll,
+};
 
 use crate::{
+    Config,
     client::{
         Client,
         state::{ClientState, deferred_wakes::DeferredWakes, shared::Shared, shutdown::Phase},
     },
+    session::State,
     system::{ThreadId, thread_id},
 };
 
@@ -37,6 +43,38 @@ impl Client {
         })
         .await;
         output
+    }
+
+    /// Returns a future of whether the caller of `close` leaves running work behind. It completes
+    /// when the work has returned, or when the caller must not wait any longer.
+    pub(in crate::client) fn leaves_work_running(&self) -> impl Future<Output = bool> + Send + use<> {
+        let shared = self.session_ref.shared.clone();
+        let (has_steps, limit) = self.with_state(|state| (state.has_steps(), state.session.config().close_timeout));
+        let mut states = has_steps.then(|| self.states());
+        let mut timer = (has_steps && limit != Config::DEFAULT_CLOSE_TIMEOUT).then(|| self.sleep(limit));
+        async move {
+            shared.with(ClientState::forget_own_steps);
+            let Some(states) = &mut states else { return false };
+            let mut is_time_up = false;
+            loop {
+                {
+                    let state = shared.lock();
+                    if !state.has_steps() || state.permanent_end().is_some() {
+                        return false;
+                    }
+                    if is_time_up || state.forbids_waiting_for_work() {
+                        return true;
+                    }
+                }
+                let mut changed =
+                    pin!(states.wait_until(|state| !state.has_steps() || state.forbids_waiting_for_work()));
+                poll_fn(|cx| {
+                    is_time_up = timer.as_mut().is_some_and(|timer| Pin::new(timer).poll(cx).is_ready());
+                    if is_time_up { Poll::Ready(()) } else { changed.as_mut().poll(cx) }
+                })
+                .await;
+            }
+        }
     }
 
     /// Waits until the client is closing, and no step keeps it from closing the session.
@@ -80,9 +118,15 @@ impl ClientState {
         !self.recipes.steps.is_empty() || self.recipes.closures.are_running()
     }
 
+    fn forbids_waiting_for_work(&self) -> bool {
+        // A closure says itself when it is lost, because a leader may outlast a presumed loss.
+        let is_step_lost = !self.is_open() && matches!(self.session.state(), State::PresumedLost);
+        self.permanent_end().is_some() || is_step_lost || self.recipes.closures.forbid_waiting()
+    }
+
     /// Stops counting the steps of this thread, which waits for the close. They would otherwise
     /// wait for each other.
-    pub(in crate::client) fn forget_own_steps(&mut self, wakes: &mut DeferredWakes) {
+    fn forget_own_steps(&mut self, wakes: &mut DeferredWakes) {
         if self.has_steps() {
             let own = thread_id();
             self.recipes.steps.retain(|thread| *thread != own);
@@ -92,6 +136,11 @@ impl ClientState {
 
     fn continue_closing(&mut self, wakes: &mut DeferredWakes) {
         if !self.is_open() && !self.has_steps() {
+            // The step has used up the time for closing, which therefore begins again.
+            let now = self.now();
+            if let Phase::Draining { deadline } = &mut self.phase {
+                deadline.take_if(|deadline| *deadline <= now);
+            }
             self.states.wake_all(wakes);
             self.close_if_drained();
             self.wake_driver(wakes);

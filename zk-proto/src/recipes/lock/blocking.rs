@@ -5,7 +5,7 @@
 //!
 //! * The caller's future waits for the result. It tells the closure to stop if it is dropped.
 //! * The closure asks its [`Hold`] whether to stop.
-//! * A background task limits how long a closing client waits for the closure.
+//! * A background task ends the wait of `close` if the closure's guard is lost.
 
 use core::{fmt, time::Duration};
 use std::{
@@ -134,10 +134,11 @@ impl<H: Holding> BlockingWork<H> {
         }
         let _cancel = CancelOnDrop(&control.progress);
         let (readers, progress) = (nodes.iter().map(RetainedNode::reader).collect(), control.progress.clone());
-        client.spawn(|client| limit_close(client, readers, progress));
-        let thread = ThreadGuard { control: control.clone(), _nodes: nodes, _running: running };
+        client.spawn(|client| fail_close_at_loss(client, readers, progress));
+        let mut thread = ThreadGuard { control: control.clone(), _nodes: nodes, running };
         client.spawn_thread(move |parker| {
             let work = work.into_inner().unwrap_or_else(PoisonError::into_inner);
+            thread.running.enter();
             let stop = thread.control.clone();
             work(&Hold { client: thread.control.client.clone(), stop, fence_checks, parker });
             drop(thread);
@@ -237,7 +238,7 @@ impl<L: Copy> Drop for CancelOnDrop<'_, L> {
 struct ThreadGuard<H: Holding> {
     control: Arc<Control<H>>,
     _nodes: Vec<RetainedNode>,
-    _running: RunningClosure,
+    running: RunningClosure,
 }
 
 impl<H: Holding> Drop for ThreadGuard<H> {
@@ -255,19 +256,16 @@ impl<H: Holding> Drop for ThreadGuard<H> {
     }
 }
 
-/// Ends a closing client's wait for the closure. After a loss, the next holder may start at any
-/// moment, and the program must be able to exit before that.
-async fn limit_close<L>(client: Background, nodes: Vec<StatusReader>, progress: Observable<Progress<L>>) {
-    let limit = async {
+/// Ends the wait of a caller of `close` once one of the closure's nodes is lost.
+async fn fail_close_at_loss<L>(client: Background, nodes: Vec<StatusReader>, progress: Observable<Progress<L>>) {
+    let returned = || progress.wait_for(|progress| matches!(progress, Progress::Returned(_)).then_some(()));
+    let lost = async {
         client.wait_for_close_request().await;
-        first! {
-            _ = select_all(nodes.iter().map(|node| node.wait_for_loss(&client))) => {},
-            () = client.wait_for_close_timeout() => {},
-        }
+        select_all(nodes.iter().map(|node| node.wait_for_loss(&client))).await;
     };
     first! {
-        () = progress.wait_for(|progress| matches!(progress, Progress::Returned(_)).then_some(())) => {},
-        () = limit => client.close_beside_closures(),
+        () = returned() => {},
+        () = lost => client.fail_close_until(returned()).await,
     }
 }
 

@@ -35,7 +35,7 @@ fn store_progress(client: &Client, hold: &Hold) {
 async fn close_waits_for_the_closure_of_each_holder() {
     for kind in HolderKind::all() {
         let cluster = Cluster::new();
-        let client = connect_with_close_timeout(&cluster, HOUR).await;
+        let client = cluster.connect().await.unwrap();
         let holder = kind.acquire(&client).await;
         let node = holder.node();
         let (gate, work) = gated_work();
@@ -111,11 +111,11 @@ async fn a_cancelled_leader_stores_its_progress_during_close() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_its_limit_close_leaves_the_session_to_expire() {
+async fn at_its_limit_close_fails_and_keeps_the_session_for_the_closures() {
     let cluster = Cluster::new();
     let client = connect_with_close_timeout(&cluster, MINUTE).await;
     let (guard, (candidate, term)) = (lock(&client).await, leader(&client).await);
-    let ((_gate, work), (_leader_gate, leader_work)) = (gated_work(), gated_work());
+    let ((gate, work), (leader_gate, leader_work)) = (gated_work(), gated_work());
     cancel(zip(guard.run_blocking(work), candidate.lead_blocking(|_, hold| leader_work(hold)))).await;
     let nodes = [guard.path().to_owned(), term.path().to_owned()];
     drop((guard, candidate));
@@ -124,10 +124,22 @@ async fn at_its_limit_close_leaves_the_session_to_expire() {
     assert_incomplete(client.close().await);
 
     assert_eq!(start.elapsed().as_secs(), 60);
-    sleep_secs(1).await;
-    assert_eq!(cluster.connections(), 0);
+    sleep_secs(60).await;
     assert!(nodes.iter().all(|node| cluster.get(node).is_some()));
-    sleep_secs(20).await;
+    zip(gate.open(), leader_gate.open()).await;
+    assert_eq!(cluster.sessions(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn inside_a_closure_close_fails_at_once() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let (guard, own, (sender, closed)) = (lock(&client).await, client.clone(), tokio::sync::oneshot::channel());
+
+    _ = guard.run_blocking(move |hold| sender.send(hold.wait(own.close()))).await;
+
+    assert_incomplete(closed.await.unwrap());
+    sleep_secs(1).await;
     assert_eq!(cluster.sessions(), []);
 }
 

@@ -230,13 +230,13 @@ async fn close_waits_for_the_step_even_after_a_withdrawal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_job_that_hangs_delays_a_relinquish_by_a_session_timeout() {
+async fn a_long_step_keeps_the_node_after_a_relinquish() {
     let election = Election::start().await;
     let job = election.start_job(async |_: &Step| ());
 
     election.leader.relinquish(&election.term);
 
-    assert!(!election.has_successor_within(SESSION_TIMEOUT - SECOND).await);
-    assert!(election.has_successor_within(2 * SECOND).await);
+    assert!(!election.has_successor_within(6 * SESSION_TIMEOUT).await);
     job.finish();
+    assert!(election.has_successor_within(SECOND).await);
 }

@@ -10,7 +10,7 @@ use std::{
 use smol::future::poll_once;
 use tokio::time::{sleep, timeout};
 use zk_blocking::Wait;
-use zk_proto::{Client, ErrorKind, recipes::*};
+use zk_proto::{Client, ErrorKind, client::Builder, recipes::*};
 use zk_testing::tokio::Cluster;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ async fn the_node_of_each_guard_stays_until_its_step_ends() {
         };
 
         let closed = client.close();
-        sleep(SECOND).await;
+        sleep(6 * SESSION_TIMEOUT).await;
 
         assert!(has_ephemerals(&cluster), "{recipe}");
         work.finish();
@@ -82,18 +82,31 @@ async fn the_node_of_each_guard_stays_until_its_step_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_step_that_outlasts_the_close_timeout_leaves_the_session_to_expire() {
+async fn a_step_that_outlasts_the_close_timeout_fails_the_close_and_keeps_its_node() {
+    let cluster = Cluster::new();
+    let client = cluster.connect_with(Builder::new("cluster").unwrap().close_timeout(SECOND)).await.unwrap();
+    let work = Work::under_lock(&client).await;
+
+    let error = timeout(2 * SECOND, client.close()).await.unwrap().unwrap_err();
+
+    assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false, .. }));
+    sleep(6 * SESSION_TIMEOUT).await;
+    assert!(has_ephemerals(&cluster));
+    work.finish();
+    sleep(SECOND).await;
+    assert_eq!(cluster.sessions(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn close_stops_waiting_for_a_step_once_the_session_is_presumed_lost() {
     let cluster = Cluster::new();
     let client = cluster.connect().await.unwrap();
     let work = Work::under_lock(&client).await;
+    cluster.delay_replies(6 * SESSION_TIMEOUT);
 
-    let closed = timeout(SESSION_TIMEOUT, client.close()).await.unwrap();
+    let error = timeout(SESSION_TIMEOUT, client.close()).await.unwrap().unwrap_err();
 
-    assert_eq!(closed, Err(ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false }.into()));
-    sleep(SESSION_TIMEOUT - SECOND).await;
-    assert!(has_ephemerals(&cluster));
-    sleep(SESSION_TIMEOUT).await;
-    assert!(!has_ephemerals(&cluster));
+    assert!(error.to_string().contains("still running"), "{error}");
     work.finish();
 }
 
