@@ -49,7 +49,8 @@ fn close_fails_while_the_future_of_an_unanswered_write_holds_its_error() {
 
 #[test]
 fn close_fails_after_a_dropped_write_that_no_server_has_answered() {
-    let failures: [&dyn for<'a> Fn(&'a TestEnv) -> LocalBoxFuture<'a, ()>; 4] = [
+    type Failure = dyn for<'a> Fn(&'a TestEnv) -> LocalBoxFuture<'a, ()>;
+    let failures: [&Failure; 4] = [
         &|env| Box::pin(async { drop(env.client.create("/a", vec![0; 2 << 20]).send()) }),
         &|env| {
             Box::pin(env.while_disconnected(async {
