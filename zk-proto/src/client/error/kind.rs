@@ -235,6 +235,11 @@ pub enum ErrorKind {
         /// The path of that contender's node.
         node: Box<str>,
     },
+    /// An acquire has waited for a session timeout behind a [lost](crate::recipes::Loss::Presumed)
+    /// guard of the same client, whose node still exists. Drop that guard, and acquire again.
+    #[cfg(feature = "recipes")]
+    #[error("not acquired: a lost guard of this client still has its node; drop that guard first")]
+    LostGuard,
     /// A take has found no item of its own, but one of another kind of queue or another layout,
     /// which it would never take. Use the same queue and layout as the producer, or give each its
     /// own path.

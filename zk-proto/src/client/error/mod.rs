@@ -120,6 +120,7 @@ impl Error {
             | ErrorKind::OpenNode(_)
             | ErrorKind::ForeignContender { .. }
             | ErrorKind::ForeignItem { .. }
+            | ErrorKind::LostGuard
             | ErrorKind::Declined
             | ErrorKind::GaveUp
             | ErrorKind::QueueFull
@@ -202,6 +203,7 @@ impl Error {
             ErrorKind::OpenNode(_)
             | ErrorKind::ForeignContender { .. }
             | ErrorKind::ForeignItem { .. }
+            | ErrorKind::LostGuard
             | ErrorKind::Declined
             | ErrorKind::NotHeld
             | ErrorKind::Overflow

@@ -1,12 +1,13 @@
-//! Warns when an acquire is blocked by an old guard that the same client still has.
+//! Detects that an acquire is blocked by an old guard that the same client still has.
 //!
 //! For example, a program holds a lock in `held` when the connection breaks. The guard is now in
 //! doubt, so the program stops its work, and calls `held = lock.acquire().await?`. If the session
 //! survives, that call never returns: the old guard has not been dropped, so its node is still
 //! first in the queue.
 //!
-//! The client cannot delete that node, because it does not know that the work has stopped. So it
-//! logs a warning after one session timeout, which advises dropping the guard.
+//! The client cannot delete that node, because it does not know that the work has stopped. So after
+//! one session timeout, the acquire fails if the guard is lost. A guard that is held again may belong
+//! to another task, so that only causes a warning.
 
 use std::{
     future::{pending, poll_fn},
@@ -19,7 +20,7 @@ use super::{
     status::{LockStatus, Loss},
 };
 use crate::{
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     recipes::support::{registry::Registry, report::Report, session::session_timeout_once_connected, wakers::Wakers},
 };
 
@@ -27,15 +28,15 @@ use crate::{
 #[derive(Default)]
 struct WaitingAcquires(Arc<Wakers>);
 
-/// Warns, once for each guard, if a guard of `client` blocks the acquire below `parent`. The caller
-/// races this future against the acquire; it never completes.
-pub(crate) async fn warn_if_blocked_by_own_guard<T>(client: &Client, parent: &str) -> T {
-    if cfg!(feature = "tracing") {
-        // The acquire itself reports if the client ends, so ignore that error. Boxing keeps the
-        // acquire's future small.
-        _ = Box::pin(warn_when_blocked(client, parent)).await;
+/// Returns an error once a lost guard of `client` has blocked the acquire below `parent` for a
+/// session timeout. The caller races this future against the acquire.
+pub(crate) async fn blocked_by_lost_guard(client: &Client, parent: &str) -> Error {
+    // Boxing keeps the acquire's future small.
+    match Box::pin(wait_until_blocked(client, parent)).await {
+        Some(()) => ErrorKind::LostGuard.into(),
+        // The acquire itself reports that the client has ended.
+        None => pending().await,
     }
-    pending().await
 }
 
 /// Wakes the client's pending acquires, when a guard first becomes in doubt or lost.
@@ -43,20 +44,23 @@ pub(super) fn wake_waiting_acquires(client: &Client) {
     client.shared_value::<WaitingAcquires>().0.wake_by_ref();
 }
 
-/// Waits until a guard has been in doubt and the client is connected again. Logs the warning if
-/// that guard still has its node one session timeout later.
-async fn warn_when_blocked(client: &Client, parent: &str) -> Result<(), Error> {
+/// Returns `None` if the client ends first.
+async fn wait_until_blocked(client: &Client, parent: &str) -> Option<()> {
     loop {
         let guard = wait_for_possible_blocker(client, parent).await;
         // Without a writable connection, the outage is what blocks the acquire.
-        let Some(timeout) = session_timeout_once_connected(client).await else { return Ok(()) };
-        client.sleep(timeout).await?;
-        let has_writable_connection = client.check_validity().connection.is_some();
-        if has_writable_connection && may_block_acquire(client, &guard) {
-            if mark_as_warned(&guard) {
-                Report::BlockedByOwnGuard.emit(client, parent);
-            }
-            return Ok(());
+        let timeout = session_timeout_once_connected(client).await?;
+        let is_lost = || matches!(guard.status(client), LockStatus::Lost(_));
+        let was_lost = is_lost();
+        client.sleep(timeout).await.ok()?;
+        if client.check_validity().connection.is_none() || !may_block_acquire(client, &guard) {
+            continue;
+        }
+        if was_lost {
+            return Some(());
+        }
+        if !is_lost() && mark_as_warned(&guard) {
+            Report::BlockedByOwnGuard.emit(client, parent);
         }
     }
 }
@@ -93,6 +97,6 @@ fn may_block_acquire(client: &Client, guard: &StatusReader) -> bool {
     // A long outage also makes a guard `Lost`, but its session and node may have survived.
     let is_gone = matches!(shared.status, LockStatus::Lost(Loss::SessionOver | Loss::Removed));
     // The client deletes the node itself if the program has given it up, or a delete has begun.
-    let will_be_deleted = shared.is_abandoned || shared.deleter.is_some();
+    let will_be_deleted = shared.is_abandoned || shared.deleter.is_some() || shared.closures.own_node();
     !is_gone && !will_be_deleted && client.session() == Some(shared.session)
 }

@@ -27,6 +27,11 @@ impl Closures {
     pub(super) fn are_running(&self) -> bool {
         self.running > 0
     }
+
+    /// Returns whether the guard is gone, and only closures keep its node.
+    pub(super) fn own_node(&self) -> bool {
+        self.left_node.is_some()
+    }
 }
 
 /// Keeps a guard's node, and the task that tracks it, until it is dropped.
@@ -39,7 +44,7 @@ impl StatusReader {
         RetainedNode(self.shared.subscribe())
     }
 
-    /// Waits until the guard is lost. Neither reports the loss nor abandons the node.
+    /// Waits until the guard is lost. Neither logs the loss nor abandons the node.
     pub(crate) async fn wait_for_loss(&self, client: &Client) -> Loss {
         self.shared.wait_for_loss(client).await
     }

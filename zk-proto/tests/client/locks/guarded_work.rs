@@ -142,47 +142,6 @@ fn the_deletion_of_a_node_ends_the_work() {
     });
 }
 
-/// `run` must drop the work before it marks the loss as reported to the application.
-///
-/// A lost guard's node still exists if the session has survived the outage. Once the guard is
-/// marked as having reported its loss, the client assumes that the work has stopped. Its next
-/// acquire of that lock then deletes the node, and another client can take the lock. That is unsafe
-/// while the work still exists.
-///
-/// This test starts an acquire in the work's destructor. That acquire must leave the node alone.
-#[test]
-fn the_loss_counts_as_reported_only_after_the_work_is_dropped() {
-    /// Begins an acquire in its destructor, as another thread may at that moment.
-    struct AcquireOnDrop<'a>(&'a Lock);
-
-    impl Drop for AcquireOnDrop<'_> {
-        fn drop(&mut self) {
-            smol::future::block_on(poll_once(self.0.acquire_now()));
-            // After dropping the work, `run` gives up the node itself, which would hide what the
-            // acquire did. A panic stops `run` before that.
-            std::panic::resume_unwind(Box::new(()));
-        }
-    }
-
-    run_with_short_session(async |env| {
-        let lock = Lock::new(&env.client, "/l").unwrap();
-        let held = lock.acquire().await.unwrap();
-        let work = async {
-            let _on_drop = AcquireOnDrop(&lock);
-            pending::<()>().await;
-        };
-
-        let run = smol::future::FutureExt::catch_unwind(AssertUnwindSafe(held.run(work)));
-        let caught_panic = env.while_disconnected(run).await;
-        env.wait_for_retries().await;
-
-        // The panic shows that the destructor ran. Had `run` reported the loss before that, the
-        // destructor's acquire would have deleted the node.
-        assert!(caught_panic.is_err());
-        assert_eq!(env.ephemerals(), [held.path()]);
-    });
-}
-
 #[test]
 fn work_that_retries_a_transaction_stops_when_the_client_closes() {
     with_each_guard(async |env, guard| {

@@ -5,12 +5,9 @@
 //! session timeout). But the session survives this outage, and so does the guard's node.
 //!
 //! The client cannot see whether the holder is still working. If it deletes the node, two holders
-//! may overlap. If it keeps the node, all contenders may hang. It deletes the node in three cases:
-//!
-//! * the guard is dropped;
-//! * the program awaits the guard's `lost()`, and that call returns;
-//! * any task of the same client starts to acquire the same path, after the guard has *reported*
-//!   its loss. A guard has reported it once a method such as `status()` has told the program.
+//! may overlap. If it keeps the node, all contenders may hang. It deletes the node when the guard
+//! is dropped, or when the guard's `lost()` returns. An acquire of the same client fails instead of
+//! waiting for ever.
 //!
 //! No rule suits every program, so some rows expect an overlap or a hang.
 //! `docs/decisions/0019-when-a-lost-guards-node-is-deleted.md` weighs the alternatives.
@@ -22,7 +19,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use zk_proto::{
-    Client, State,
+    Client, Error, ErrorKind, State,
     recipes::{
         Delivery, Leases, Lock, LockGuard, LockStatus, MultiLock, MultiLockGuard, RwLock, Semaphore, WorkQueue,
         WriteGuard,
@@ -115,7 +112,7 @@ enum Reaction {
     Acquire(AcquireMode),
     AcquireAfterPause,
     AcquireWhenConnected,
-    /// It first releases the lease that has reported the loss.
+    /// It first releases the lease that has shown the loss.
     ReleaseLeaseAndAcquire,
 }
 
@@ -131,6 +128,8 @@ enum AcquireMode {
 enum Outcome {
     /// The next holder works, and without an overlap.
     HandsOver,
+    /// As `HandsOver`, but an acquire of the holder's client fails with `LostGuard`.
+    Refused,
     /// Too many holders work at once.
     Overlap,
     /// No holder ever works again.
@@ -138,60 +137,53 @@ enum Outcome {
 }
 
 const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
-    // An unchecked guard reports no loss, so acquires by other tasks do not delete its node.
-    // `PollsStatusRarely` sees the loss long after the outage, and then stops its job at once.
+    // Acquires by other tasks never delete the node, whether or not the holder has seen the loss.
     (program(Mutex, NeverChecks, FinishJob), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Try), HandsOver),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Timed), HandsOver),
-    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
-    (program(Mutex, PollsStatusRarely, Release).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
-    (program(OneOfThreeLeases, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
-    (program(Reader, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
+    (program(Mutex, PollsStatusRarely, Release).while_other_tasks_acquire(AcquireMode::Wait), Refused),
+    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Try), HandsOver),
+    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
+    (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
+    (program(OneOfThreeLeases, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
+    (program(Reader, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
     // A transaction waits through the outage and succeeds, so this holder finishes its job.
     (program(Mutex, AwaitsTransactionError, Acquire(AcquireMode::Wait)), HandsOver),
-    // Reporting a loss deletes nothing. The rival waits until the job ends and drops the guard.
+    // Reading a loss deletes nothing. The rival waits until the job ends and drops the guard.
     (program(Mutex, PollsStatus, FinishJob), HandsOver),
     (program(Mutex, AwaitsChanged, FinishJob), HandsOver),
     (program(QueueItem, PollsStatus, FinishJob), HandsOver),
-    // The holder learns of the loss but keeps working, while another task's acquire or its own call
-    // of `lost()` deletes the node.
-    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Try), Overlap),
-    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Overlap),
-    (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Overlap),
+    // `lost()` deletes the node, even if the holder keeps working.
     (program(Mutex, AwaitsLost, FinishJob), Overlap),
-    // `lost()` deletes the node.
     (program(Mutex, AwaitsLost, Release).while_other_tasks_acquire(AcquireMode::Wait), HandsOver),
     (program(Mutex, AwaitsLost, Acquire(AcquireMode::Wait)), HandsOver),
     (program(Mutex, AwaitsLost, Acquire(AcquireMode::Try)), HandsOver),
     (program(Mutex, AwaitsLost, KeepGuard), HandsOver),
-    // An acquire deletes the node too, if the guard has reported its loss.
-    (program(Mutex, PollsStatus, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(Mutex, PollsStatus, Acquire(AcquireMode::Try)), HandsOver),
-    (program(Mutex, AwaitsChanged, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(Mutex, PollsValidUntil, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(Mutex, AwaitsRevoked, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(Downgraded, PollsStatus, Acquire(AcquireMode::Wait)), HandsOver),
-    // If one call returned several guards, a loss reported by one of them counts for all.
-    (program(BothLeases, AwaitsLost, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(BothLeases, AwaitsLost, AcquireAfterPause), HandsOver),
-    (program(BothLeases, AwaitsLost, AcquireWhenConnected), HandsOver),
-    (program(BothLeases, PollsStatus, ReleaseLeaseAndAcquire), HandsOver),
     (program(Multi, AwaitsLost, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(Multi, AwaitsLostOfOneLock, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(Multi, PollsValidUntil, Acquire(AcquireMode::Wait)), HandsOver),
-    (program(Multi, PollsStatus, Acquire(AcquireMode::Wait)), HandsOver),
-    // The holder has stopped, but neither drops its guard nor acquires again.
+    // The holder acquires again while it keeps its guard, however it has learned of the loss.
+    (program(Mutex, PollsStatus, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, AwaitsChanged, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, PollsValidUntil, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, AwaitsRevoked, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, AwaitsClientState, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, StopsWhenInDoubt, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, AwaitsInDoubtDeadline, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, TransactionTimesOut, Acquire(AcquireMode::Wait)), Refused),
+    (program(Downgraded, PollsStatus, Acquire(AcquireMode::Wait)), Refused),
+    (program(Multi, PollsValidUntil, Acquire(AcquireMode::Wait)), Refused),
+    (program(Multi, PollsStatus, Acquire(AcquireMode::Wait)), Refused),
+    // `lost()` of one guard leaves the nodes of the others.
+    (program(BothLeases, AwaitsLost, Acquire(AcquireMode::Wait)), Refused),
+    (program(BothLeases, AwaitsLost, AcquireAfterPause), Refused),
+    (program(BothLeases, AwaitsLost, AcquireWhenConnected), Refused),
+    (program(BothLeases, PollsStatus, ReleaseLeaseAndAcquire), Refused),
+    (program(Multi, AwaitsLostOfOneLock, Acquire(AcquireMode::Wait)), Refused),
+    (program(TwoLocks, AwaitsLost, Acquire(AcquireMode::Wait)), Refused),
+    // The holder has stopped, but keeps its guard, and makes no call that waits for that node.
     (program(Mutex, PollsStatus, KeepGuard), Hang),
-    // `WorkQueue::take` asks for any item, so it does not count as acquiring the lost item's path.
+    (program(Mutex, PollsStatus, Acquire(AcquireMode::Try)), Hang),
     (program(QueueItem, PollsStatus, Acquire(AcquireMode::Wait)), Hang),
-    // These holders infer the loss from the client's state, `InDoubt` or a timer, so the guard
-    // itself never reports it. The old node stays, and their new acquire waits behind it.
-    (program(Mutex, AwaitsClientState, Acquire(AcquireMode::Wait)), Hang),
-    (program(Mutex, StopsWhenInDoubt, Acquire(AcquireMode::Wait)), Hang),
-    (program(Mutex, AwaitsInDoubtDeadline, Acquire(AcquireMode::Wait)), Hang),
-    (program(Mutex, TransactionTimesOut, Acquire(AcquireMode::Wait)), Hang),
-    // Only the first guard reports its loss. The second comes from another call, so its node stays.
-    (program(TwoLocks, AwaitsLost, Acquire(AcquireMode::Wait)), Hang),
 ];
 
 #[tokio::test(start_paused = true)]
@@ -213,7 +205,13 @@ async fn run(program: &Program) -> Outcome {
     let Program { recipe, detection, reaction, other_tasks } = *program;
     let cluster = Cluster::new();
     let load = Rc::new(Cell::new(0));
-    let holder = Process { client: cluster.connect().await.unwrap(), recipe, is_rival: false, load: load.clone() };
+    let holder = Process {
+        client: cluster.connect().await.unwrap(),
+        recipe,
+        is_rival: false,
+        load: load.clone(),
+        was_refused: Rc::default(),
+    };
     let rival = Process { client: cluster.connect().await.unwrap(), is_rival: true, ..holder.clone() };
     let session = holder.client.session();
     if recipe == QueueItem {
@@ -236,7 +234,7 @@ async fn run(program: &Program) -> Outcome {
     // Every row assumes that the session survives the outage, and that the guard does not.
     assert_eq!(holder.client.session(), session);
     assert!(holder.client.metrics().locks_lost > 0);
-    outcome
+    if outcome == HandsOver && holder.was_refused.get() { Refused } else { outcome }
 }
 
 /// Refuses connections for 8 s. The first `restart` cuts the open connections. Each `restart` also
@@ -290,6 +288,7 @@ struct Process {
     is_rival: bool,
     /// The sum over all working holders of both processes.
     load: Rc<Cell<u32>>,
+    was_refused: Rc<Cell<bool>>,
 }
 
 impl Process {
@@ -319,7 +318,7 @@ impl Process {
             }
         }
         let mode = if let Acquire(mode) = reaction { mode } else { AcquireMode::Wait };
-        loop {
+        while !self.was_refused.get() {
             // The old guard is still alive, so this acquire succeeds only if the client deletes
             // that guard's node without a drop.
             if let Some(_next) = self.acquire(mode).await {
@@ -372,27 +371,35 @@ impl Process {
         sleep(time).await;
     }
 
-    /// Returns `None` if a `Try` or `Timed` call does not get the lock. Only `Mutex` looks at
-    /// `mode`.
+    /// Returns `None` if the call does not get the lock. Only `Mutex` looks at `mode`.
     async fn acquire(&self, mode: AcquireMode) -> Option<Guard> {
+        let note_refusal = |error: &Error| match error.kind() {
+            ErrorKind::LostGuard => self.was_refused.set(true),
+            ErrorKind::NotAcquired { .. } => {}
+            _ => panic!("{error}"),
+        };
+        self.call(mode).await.inspect_err(note_refusal).ok()
+    }
+
+    async fn call(&self, mode: AcquireMode) -> Result<Guard, Error> {
         let client = &self.client;
         let lock = |path| Lock::new(client, path).unwrap();
         let semaphore = |max: u32| Semaphore::new(client, PATH, max).unwrap();
         let rw_lock = RwLock::new(client, PATH).unwrap();
-        Some(match self.recipe {
+        Ok(match self.recipe {
             Mutex => Guard::Lock(match mode {
-                AcquireMode::Try => lock(PATH).acquire_now().or_none().await.unwrap()?,
-                AcquireMode::Timed => lock(PATH).acquire_within(SECOND).or_none().await.unwrap()?,
-                AcquireMode::Wait => lock(PATH).acquire().await.unwrap(),
+                AcquireMode::Try => lock(PATH).acquire_now().await?,
+                AcquireMode::Timed => lock(PATH).acquire_within(SECOND).await?,
+                AcquireMode::Wait => lock(PATH).acquire().await?,
             }),
-            OneOfThreeLeases => Guard::Leases(semaphore(3).acquire_many(1).await.unwrap()),
-            BothLeases => Guard::Leases(semaphore(2).acquire_many(2).await.unwrap()),
-            Reader | Downgraded if self.is_rival => Guard::Write(rw_lock.write().await.unwrap()),
-            Reader => Guard::Lock(rw_lock.read().await.unwrap()),
-            Downgraded => Guard::Lock(rw_lock.write().await.unwrap().downgrade().await.unwrap()),
-            Multi => Guard::Multi(MultiLock::new(client, [PATH, OTHER_PATH]).unwrap().acquire().await.unwrap()),
-            TwoLocks => Guard::Two(lock(PATH).acquire().await.unwrap(), lock(OTHER_PATH).acquire().await.unwrap()),
-            QueueItem => Guard::QueueItem(Box::new(WorkQueue::new(client, PATH).unwrap().take().await.unwrap())),
+            OneOfThreeLeases => Guard::Leases(semaphore(3).acquire_many(1).await?),
+            BothLeases => Guard::Leases(semaphore(2).acquire_many(2).await?),
+            Reader | Downgraded if self.is_rival => Guard::Write(rw_lock.write().await?),
+            Reader => Guard::Lock(rw_lock.read().await?),
+            Downgraded => Guard::Lock(rw_lock.write().await?.downgrade().await?),
+            Multi => Guard::Multi(MultiLock::new(client, [PATH, OTHER_PATH]).unwrap().acquire().await?),
+            TwoLocks => Guard::Two(lock(PATH).acquire().await?, lock(OTHER_PATH).acquire().await?),
+            QueueItem => Guard::QueueItem(Box::new(WorkQueue::new(client, PATH).unwrap().take().await?)),
         })
     }
 }

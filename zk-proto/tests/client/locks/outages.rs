@@ -38,71 +38,28 @@ fn reacquiring_after_a_presumed_loss_waits_for_the_session_timeout() {
     });
 }
 
-/// Acquires a guard, loses it while the driver is blocked, and acquires again before the driver has
-/// run.
-fn assert_reacquires<T>(status_of: impl Fn(&T) -> LockStatus, acquire: impl AsyncFn(&Client) -> T) {
-    run_with_short_session(async |env| {
-        let lost = acquire(&env.client).await;
-        let session = env.client.session();
-        run_until_idle(&env).await;
-        env.block_driver();
-        // With the 1 ms above, 8 s pass: the guard is lost, but the session is alive.
-        env.sleep_ms(7_999).await;
-        env.unblock_driver();
-        assert_eq!(status_of(&lost), LockStatus::Lost(Loss::Presumed));
-
-        let took = timed(&env, acquire(&env.client)).await;
-
-        // 8 s of the session timeout had passed, and the old node stays for the remaining 2 s.
-        assert_eq!(took.as_secs(), 2);
-        assert_eq!(env.client.session(), session);
-    });
-}
-
 #[test]
-fn acquiring_again_deletes_the_nodes_of_a_guard_that_has_reported_its_loss() {
-    assert_reacquires(LockGuard::status, async |client| Lock::new(client, "/l").unwrap().acquire().await.unwrap());
-    let writer_status = |guard: &WriteGuard| guard.status();
-    assert_reacquires(writer_status, async |client| RwLock::new(client, "/l").unwrap().write().await.unwrap());
-    // If one call has acquired several nodes, a report for one of them counts for all.
-    let first_status = |all: &MultiLockGuard| all.get("/l").unwrap().status();
-    assert_reacquires(first_status, async |client| {
-        MultiLock::new(client, ["/l", "/m"]).unwrap().acquire().await.unwrap()
-    });
-    let last_status = |leases: &Leases| leases[1].status();
-    assert_reacquires(last_status, async |client| {
-        Semaphore::new(client, "/s", 2).unwrap().acquire_many(2).await.unwrap()
-    });
-    // The rule also holds under a chroot, and for `acquire_now`, which gets `None` until the old
-    // node is deleted.
-    assert_reacquires(LockGuard::status, async |client| {
-        let lock = Lock::new(&client.chroot("/app").unwrap(), "/l").unwrap();
-        loop {
-            match lock.acquire_now().or_none().await.unwrap() {
-                Some(guard) => return guard,
-                None => client.sleep(SECOND / 2).await.unwrap(),
-            }
-        }
-    });
-}
-
-/// An acquire frees a lost guard's node only if it is for the same path, and starts after the guard
-/// has reported its loss. Neither the earlier waiter nor the acquire of `/l2` qualifies.
-#[test]
-fn neither_an_earlier_waiter_nor_an_acquire_of_another_path_deletes_a_lost_guards_node() {
+fn a_waiter_fails_a_session_timeout_after_its_clients_guard_is_lost_and_deletes_nothing() {
     run_with_short_session(async |env| {
-        let lock = Lock::new(&env.client, "/l").unwrap();
+        let lock = Lock::new(&env.client.chroot("/app").unwrap(), "/l").unwrap();
+        env.client.create("/app", b"").await.unwrap();
         let guard = lock.acquire().await.unwrap();
-        let waiter = env.spawn(async move { lock.acquire().await });
-        env.while_disconnected(env.sleep_ms(8_000)).await;
-
-        let _other = Lock::new(&env.client, "/l2").unwrap().acquire().await.unwrap();
+        let waiter = env.spawn({
+            let lock = lock.clone();
+            async move { lock.acquire().await }
+        });
         env.sleep_ms(60_000).await;
+        assert!(!waiter.is_finished(), "a held guard is no reason to fail");
 
+        env.while_disconnected(env.sleep_ms(8_000)).await;
         assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
-        assert!(!waiter.is_finished());
+        let _other = Lock::new(&env.client, "/l2").unwrap().acquire().await.unwrap();
+
+        assert_eq!(*waiter.await.unwrap_err().kind(), ErrorKind::LostGuard);
+        env.sleep_ms(60_000).await;
+        assert_eq!(env.children("/app/l").len(), 1);
         drop(guard);
-        assert!(waiter.await.is_ok());
+        assert!(lock.acquire().await.is_ok());
     });
 }
 

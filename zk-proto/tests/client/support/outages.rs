@@ -7,11 +7,7 @@
 //! * At 10 s, the client deletes the node if the holder has acknowledged the loss. It waits that
 //!   long so that the next holder starts no earlier than after a real expiry.
 //!
-//! A holder acknowledges the loss in either of two ways:
-//!
-//! * It awaits `lost()`.
-//! * It acquires the same path again, after `status()` has reported the loss. This does not apply
-//!   to the claims of a work queue.
+//! A holder acknowledges the loss by awaiting `lost()`.
 //!
 //! Dropping the guard deletes the node without any wait.
 
