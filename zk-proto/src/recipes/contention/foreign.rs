@@ -1,11 +1,11 @@
-//! Finds children that are named like the contenders of another layout or recipe.
+//! Finds the contenders of another layout, recipe or library.
 //!
 //! A contender never holds behind such a node, and fails if the node stays for a session timeout.
 //! It must not fail at once: rivals that retry would keep failing on each other's leaving nodes.
 //! A later node only causes a warning, because it either waits, or ignores any holder anyway.
 //!
-//! A number at the end of a name is not enough: `/locks/order-0000000042` may be the path of
-//! another lock. So only the names that known libraries use count.
+//! Any ephemeral child with a number at the end of its name counts. The number alone is not enough:
+//! `/locks/order-0000000042` may be the path of another lock.
 
 use core::cell::Cell;
 
@@ -17,7 +17,7 @@ use crate::{
     code::ErrorCode,
     recipes::support::{
         cleanup::child,
-        futures::BoxFuture,
+        futures::{BoxFuture, join_all},
         own_node::OwnNode,
         report::Report,
         session::{retry_in_any_session, session_timeout_once_connected},
@@ -36,6 +36,8 @@ pub(crate) struct ChildScan<'q, 'a> {
     foreign: Cell<Option<(&'a str, &'static str)>>,
     /// An ignored name that has an unknown prefix before a sequence number.
     numbered: Cell<Option<&'a str>>,
+    /// Whether an ignored name ends with a sequence number.
+    has_number: Cell<bool>,
     has_leases: Cell<bool>,
     /// Whether an ignored name is neither `leases` nor `locks`.
     has_other_name: Cell<bool>,
@@ -48,6 +50,7 @@ impl<'q, 'a> ChildScan<'q, 'a> {
             names,
             foreign: Cell::new(None),
             numbered: Cell::new(None),
+            has_number: Cell::new(false),
             has_leases: Cell::new(false),
             has_other_name: Cell::new(false),
         }
@@ -74,6 +77,7 @@ impl<'q, 'a> ChildScan<'q, 'a> {
             "locks" => {}
             _ => self.has_other_name.set(true),
         }
+        self.has_number.set(self.has_number.get() || number_of(name).is_some());
         let Some(prefix) = prefix_of(name) else { return };
         match recognized_by(prefix) {
             Some(recipe) => self.foreign.set(Some((name, recipe))),
@@ -83,7 +87,7 @@ impl<'q, 'a> ChildScan<'q, 'a> {
 
     /// Returns whether an ignored name suggests a foreign contender.
     pub(super) fn has_suspect(&self) -> bool {
-        self.foreign.get().is_some() || self.has_leases.get()
+        self.has_number.get() || self.has_leases.get()
     }
 
     pub(crate) fn warn_of_foreign_contender(&self) {
@@ -124,42 +128,51 @@ impl ContenderQueue {
     ) -> BoxFuture<'a, Result<Option<String>, Error>> {
         Box::pin(async move {
             let own_number = own.and_then(|own| (self.naming.parse)(own.name())).map(|own| own.number);
-            for name in names.iter().filter(|name| (self.naming.parse)(name).is_none()) {
-                if name == "leases" {
-                    if let Some(lease) = self.any_lease().await? {
-                        return Ok(Some(lease));
-                    }
-                    continue;
-                }
-                let Some(prefix) = prefix_of(name).filter(|prefix| recognized_by(prefix).is_some()) else { continue };
-                let Some(number) = Number::parse(&name[prefix.len()..]) else { continue };
-                let offset = own_number.map_or(-1, |own| number.offset_from(own));
-                if offset > 0 {
-                    continue;
-                }
+            if names.iter().any(|name| name == "leases")
+                && let Some(lease) = self.any_lease().await?
+            {
+                return Ok(Some(lease));
+            }
+            let ignored = names.iter().filter(|name| (self.naming.parse)(name).is_none());
+            let offsets = ignored.filter_map(|name| {
+                let number = number_of(name)?;
+                Some((name, own_number.map_or(-1, |own| number.offset_from(own))))
+            });
+            let reads = offsets.filter(|(_, offset)| *offset <= 0).map(|(name, offset)| async move {
                 // Of two nodes with equal numbers, the older is ahead.
                 let is_ahead = |stat: &Stat| offset < 0 || own.is_some_and(|own| stat.czxid < own.created());
-                if self.is_contender(name, is_ahead).await? {
-                    return Ok(Some(name.to_string()));
-                }
-            }
-            Ok(None)
+                Ok::<_, Error>(self.is_contender(name, is_ahead).await?.then(|| name.to_string()))
+            });
+            join_all(Vec::from_iter(reads)).await.into_iter().find_map(Result::transpose).transpose()
         })
+    }
+
+    /// Returns a contender of any recipe directly below the queue's path.
+    pub(crate) async fn any_contender(&self) -> Result<Option<String>, Error> {
+        let names = self.children_if_readable(&self.path).await?;
+        for name in names.iter().filter(|name| number_of(name).is_some()) {
+            if self.is_contender(name, |_| true).await? {
+                return Ok(Some(name.to_string()));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn children_if_readable(&self, path: &str) -> Result<Children, Error> {
+        match retry_in_any_session(&self.client, || self.client.get_children(path).expect_acl_error()).await {
+            Ok((names, _)) => Ok(names),
+            Err(error) if matches!(error.kind(), ErrorKind::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => {
+                Ok(Children::default())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns a semaphore's lease below `leases`. That node alone proves nothing: it outlasts its
     /// semaphore, and may also be the path of another lock.
     async fn any_lease(&self) -> Result<Option<String>, Error> {
         let is_lease = |name: &&str| prefix_of(name).is_some_and(|prefix| prefix.ends_with("-lease-"));
-        let path = child(&self.path, "leases");
-        let names =
-            match retry_in_any_session(&self.client, || self.client.get_children(&path).expect_acl_error()).await {
-                Ok((names, _)) => names,
-                Err(error) if matches!(error.kind(), ErrorKind::Server(ErrorCode::NoNode | ErrorCode::NoAuth)) => {
-                    return Ok(None);
-                }
-                Err(error) => return Err(error),
-            };
+        let names = self.children_if_readable(&child(&self.path, "leases")).await?;
         for lease in names.iter().filter(is_lease).map(|name| format!("leases/{name}")) {
             if self.is_contender(&lease, |_| true).await? {
                 return Ok(Some(lease));
@@ -179,15 +192,15 @@ impl ContenderQueue {
     }
 
     /// Waits for a change of a foreign contender. Returns false if a session timeout passes first.
-    pub(super) fn wait_for_foreign<'a>(
+    pub(crate) fn wait_for_foreign<'a>(
         &'a self,
-        own: &'a OwnNode,
+        session: SessionId,
         name: &'a str,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             self.sighting.record_foreign(self.foreign_error(name));
             let limit = session_timeout_once_connected(&self.client).await.unwrap_or_default();
-            match self.client.limit_time(limit, self.wait_for_change(own.session(), name)).await {
+            match self.client.limit_time(limit, self.wait_for_change(session, name)).await {
                 Ok(changed) => changed.map(|_| true),
                 Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => Ok(false),
                 Err(error) => Err(error),
@@ -195,9 +208,13 @@ impl ContenderQueue {
         })
     }
 
-    pub(super) fn foreign_error(&self, name: &str) -> Error {
+    pub(crate) fn foreign_error(&self, name: &str) -> Error {
         ErrorKind::ForeignContender { node: child(&self.path, name).into() }.into()
     }
+}
+
+fn number_of(name: &str) -> Option<Number> {
+    Number::parse(name.get(name.len().checked_sub(10)?..)?)
 }
 
 /// Returns what precedes the sequence number in `name`. `None` for a bare or longer number.

@@ -20,9 +20,11 @@ enum Recipe {
     Writer,
     Leader,
     Semaphore,
+    /// A node of an unknown library, with this prefix.
+    Unknown(&'static str),
 }
 
-const PAIRS: [(Recipe, Recipe); 9] = [
+const PAIRS: [(Recipe, Recipe); 14] = [
     (Recipe::Lock, Recipe::Reader),
     (Recipe::Lock, Recipe::Writer),
     (Recipe::Lock, Recipe::Leader),
@@ -32,6 +34,11 @@ const PAIRS: [(Recipe, Recipe); 9] = [
     (Recipe::Leader, Recipe::Lock),
     (Recipe::Leader, Recipe::Writer),
     (Recipe::Semaphore, Recipe::Lock),
+    (Recipe::Lock, Recipe::Semaphore),
+    (Recipe::Leader, Recipe::Semaphore),
+    (Recipe::Unknown("n-"), Recipe::Lock),
+    (Recipe::Unknown("host1"), Recipe::Leader),
+    (Recipe::Unknown("n-"), Recipe::Semaphore),
 ];
 
 async fn hold(client: &Client, recipe: Recipe) -> Result<Box<dyn Any + Send>, Error> {
@@ -44,7 +51,12 @@ async fn hold(client: &Client, recipe: Recipe) -> Result<Box<dyn Any + Send>, Er
             _ = candidate.gained().await?;
             Box::new(candidate)
         }
-        Recipe::Semaphore => Box::new(Semaphore::new(client, PATH, 1).unwrap().acquire().await.unwrap()),
+        Recipe::Semaphore => Box::new(Semaphore::new(client, PATH, 1)?.acquire().await?),
+        Recipe::Unknown(prefix) => {
+            client.create(&format!("{PATH}/{prefix}"), b"").ephemeral().sequential().parents().await?;
+            // Dropping the last handle closes the session.
+            Box::new(client.clone())
+        }
     })
 }
 
