@@ -389,8 +389,8 @@ fn a_client_certificate_counts_as_credentials() {
         let submitted = bare.get_mut().submit(&Create2::new("/node", b""), (), SubmitOptions::default());
         let sent = std::pin::pin!(client.create("/node", b"").send()).poll(&mut Context::from_waker(Waker::noop()));
 
-        assert_eq!(format!("{submitted:?}").contains("AclNeeded"), needs_acl, "{servers}: {submitted:?}");
-        assert_eq!(format!("{sent:?}").contains("AclNeeded"), needs_acl, "{servers}: {sent:?}");
+        assert_eq!(format!("{submitted:?}").contains("must name the ACL"), needs_acl, "{servers}: {submitted:?}");
+        assert_eq!(format!("{sent:?}").contains("must name the ACL"), needs_acl, "{servers}: {sent:?}");
     }
 }
 
