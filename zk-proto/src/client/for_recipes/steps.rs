@@ -49,7 +49,10 @@ impl Client {
     /// when the work has returned, or when the caller must not wait any longer.
     pub(in crate::client) fn leaves_work_running(&self) -> impl Future<Output = bool> + Send + use<> {
         let shared = self.session_ref.shared.clone();
-        let (has_steps, limit) = self.with_state(|state| (state.has_steps(), state.session.config().close_timeout));
+        let (has_steps, limit) = {
+            let state = shared.lock();
+            (state.has_steps(), state.session.config().close_timeout)
+        };
         let mut states = has_steps.then(|| self.states());
         let mut timer = (has_steps && limit != Config::DEFAULT_CLOSE_TIMEOUT).then(|| self.sleep(limit));
         async move {
