@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 use zk_blocking::Wait;
 use zk_proto::{
     Client,
@@ -152,7 +152,7 @@ async fn the_successor_waits_for_every_concurrent_job() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_hung_job_delays_the_successor_by_one_session_timeout() {
+async fn the_successor_waits_for_a_long_step_even_after_an_outage() {
     for outage in [Duration::ZERO, 3 * SECOND] {
         let election = Election::start().await;
         let job = election.start_job(async |_: &Step| ());
@@ -161,16 +161,14 @@ async fn a_hung_job_delays_the_successor_by_one_session_timeout() {
             election.cluster.restart();
             sleep(SECOND / 10).await;
         }
-        let withdrawn_at = Instant::now();
 
         election.leader.withdraw();
         sleep(outage).await;
         election.cluster.refuse_connections(false);
-        _ = election.successor.gained().await.unwrap();
 
-        let delay = withdrawn_at.elapsed();
-        assert!((SESSION_TIMEOUT..SESSION_TIMEOUT + SECOND).contains(&delay), "{outage:?}: {delay:?}");
+        assert!(!election.has_successor_within(6 * SESSION_TIMEOUT).await, "{outage:?}");
         job.finish();
+        assert!(election.has_successor_within(SECOND).await, "{outage:?}");
     }
 }
 

@@ -46,8 +46,8 @@ async fn lock_repeatedly(lock: Lock, counter: OperationCounter) {
 /// Queueing for the lock and releasing the lease take time too, but overlap with the turns of other
 /// workers. A single worker has no such overlap, and needs four round trips.
 ///
-/// Of the 11 requests, seven are for the lock. The other four create, count, watch and delete lease
-/// nodes.
+/// Of the 12 requests, seven are for the lock. Four create, count, watch and delete lease nodes, and
+/// one looks for the contenders of other recipes.
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_grants_a_lease_in_two_round_trips() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
@@ -59,5 +59,5 @@ async fn a_semaphore_grants_a_lease_in_two_round_trips() {
         }
     });
 
-    assert_throughputs(&measured.await, Expected { operations: [15, 30, 30, 30], max_requests_per_operation: 11 });
+    assert_throughputs(&measured.await, Expected { operations: [15, 30, 30, 30], max_requests_per_operation: 12 });
 }

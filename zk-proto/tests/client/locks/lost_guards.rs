@@ -179,7 +179,8 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(BothLeases, AwaitsLost, AcquireWhenConnected), Refused),
     (program(BothLeases, PollsStatus, ReleaseLeaseAndAcquire), Refused),
     (program(Multi, AwaitsLostOfOneLock, Acquire(AcquireMode::Wait)), Refused),
-    (program(TwoLocks, AwaitsLost, Acquire(AcquireMode::Wait)), Refused),
+    // The rival gets the first lock, and waits for the second. The holder then waits for the rival.
+    (program(TwoLocks, AwaitsLost, Acquire(AcquireMode::Wait)), Hang),
     // The holder has stopped, but keeps its guard, and makes no call that waits for that node.
     (program(Mutex, PollsStatus, KeepGuard), Hang),
     (program(Mutex, PollsStatus, Acquire(AcquireMode::Try)), Hang),
@@ -375,7 +376,7 @@ impl Process {
     async fn acquire(&self, mode: AcquireMode) -> Option<Guard> {
         let note_refusal = |error: &Error| match error.kind() {
             ErrorKind::LostGuard => self.was_refused.set(true),
-            ErrorKind::NotAcquired { .. } => {}
+            ErrorKind::NotAcquired { .. } | ErrorKind::TimedOut { .. } if mode != AcquireMode::Wait => {}
             _ => panic!("{error}"),
         };
         self.call(mode).await.inspect_err(note_refusal).ok()

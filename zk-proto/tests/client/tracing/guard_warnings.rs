@@ -14,9 +14,7 @@ async fn wait_out_grace_period(env: &TestEnv) {
 }
 
 fn own_guard_warning(path: &str) -> String {
-    format!(
-        "WARN acquire waits behind this client's lost or once doubted guard; if its work has ended, drop it path={path:?}"
-    )
+    format!("WARN acquire waits behind this client's once doubted guard; if its work has ended, drop it path={path:?}")
 }
 
 fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T) {
@@ -52,28 +50,6 @@ fn an_acquire_blocked_by_its_clients_old_guard_warns_once_after_a_session_timeou
     // The guard takes both leases, so further acquires wait. Lease nodes are children of `leases`.
     assert_warns_of_own_guard("/app/a/leases", async |client| {
         Semaphore::new(client, "/a", 2).unwrap().acquire_many(2).await.unwrap()
-    });
-}
-
-#[test]
-fn an_acquire_warns_when_the_guard_ahead_is_lost_during_the_wait() {
-    record_recipes(async |env, recorder| {
-        let lock = Lock::new(&env.client, "/a").unwrap();
-        let held = lock.acquire().await.unwrap();
-        let waiting = env.spawn(async move { lock.acquire().await.unwrap() });
-        env.sleep_ms(5 * SESSION_MILLIS).await;
-        assert_eq!(recorder.take_matching("acquire waits"), [""; 0], "waiting behind a healthy guard is normal");
-
-        // The outage lasts until the client presumes the session lost, but the session survives.
-        // The program never checks `held` and may still be working under the lock. So the client
-        // keeps the lock node, and `waiting` stays blocked.
-        let mut states = env.client.states();
-        env.while_disconnected(async { while states.next().await != Some(State::PresumedLost) {} }).await;
-        env.sleep_ms(2 * SESSION_MILLIS).await;
-
-        assert_eq!(recorder.take_matching("acquire waits"), [own_guard_warning("/app/a")]);
-        drop(held);
-        assert_eq!(waiting.await.status(), LockStatus::Held);
     });
 }
 
