@@ -35,8 +35,8 @@ impl Settings {
     /// leave TLS off. The error lists all such names, separated by commas. A name looks like a
     /// security setting if it begins with `ZK_` and has a *security word*: a word that begins with
     /// `TLS`, `TSL`, `MTLS`, `SSL`, `SECUR`, `KEYSTORE`, `KEY_STORE`, `TRUSTSTORE`, `TRUST_STORE`,
-    /// `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or `CLIENT_CONFIG`. The following variables are ignored
-    /// without an error:
+    /// `AUTH`, `SASL`, `JAAS`, `KERBEROS`, `ACL` or `CLIENT_CONFIG`. The following variables are
+    /// ignored without an error:
     ///
     /// * variables that turn something off with `false`, `0`, `no`, `off` or `none`, such as
     ///   `ZK_SSL=false` (unless the name has `DISABLE`, `NO`, `SKIP` or `WITHOUT`, because
