@@ -236,7 +236,8 @@ pub enum ErrorKind {
         node: Box<str>,
     },
     /// An acquire has waited for a session timeout behind a [lost](crate::recipes::Loss::Presumed)
-    /// guard of the same client, whose node still exists. Drop that guard, and acquire again.
+    /// guard of the same client, whose node still exists. Repeated calls that give up sooner get this
+    /// error after the same time. Drop that guard, or retry if another task still works under it.
     #[cfg(feature = "recipes")]
     #[error("not acquired: a lost guard of this client still has its node; drop that guard first")]
     LostGuard,

@@ -22,6 +22,7 @@ use super::{
 use crate::{
     client::{Client, Error, ErrorKind},
     recipes::support::{registry::Registry, report::Report, session::session_timeout_once_connected, wakers::Wakers},
+    session::State,
 };
 
 /// The wakers of pending acquires. Each client has one.
@@ -37,6 +38,17 @@ pub(crate) async fn blocked_by_lost_guard(client: &Client, parent: &str) -> Erro
         // The acquire itself reports that the client has ended.
         None => pending().await,
     }
+}
+
+/// For a call that has given up: returns whether such calls have found a lost guard of `client`
+/// below `parent` for a session timeout.
+pub(crate) fn is_blocked_by_lost_guard(client: &Client, parent: &str) -> bool {
+    let State::Connected { timeout, .. } = client.state() else { return false };
+    let oldest = Registry::<StatusReader>::values_at(client, parent).find(|guard| may_block_acquire(client, guard));
+    let now = client.driver_time();
+    oldest.filter(|guard| matches!(guard.status(client), LockStatus::Lost(_))).is_some_and(|guard| {
+        now.saturating_since(guard.shared.with(|shared| *shared.blocks_since.get_or_insert(now))) >= timeout
+    })
 }
 
 /// Wakes the client's pending acquires, when a guard first becomes in doubt or lost.

@@ -139,11 +139,11 @@ enum Outcome {
 const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     // Acquires by other tasks never delete the node, whether or not the holder has seen the loss.
     (program(Mutex, NeverChecks, FinishJob), HandsOver),
-    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Try), HandsOver),
-    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Timed), HandsOver),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Try), Refused),
+    (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Timed), Refused),
     (program(Mutex, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
     (program(Mutex, PollsStatusRarely, Release).while_other_tasks_acquire(AcquireMode::Wait), Refused),
-    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Try), HandsOver),
+    (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Try), Refused),
     (program(Mutex, PollsStatus, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
     (program(Mutex, AwaitsChanged, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
     (program(OneOfThreeLeases, NeverChecks, FinishJob).while_other_tasks_acquire(AcquireMode::Wait), Refused),
@@ -163,6 +163,8 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(Multi, AwaitsLost, Acquire(AcquireMode::Wait)), HandsOver),
     // The holder acquires again while it keeps its guard, however it has learned of the loss.
     (program(Mutex, PollsStatus, Acquire(AcquireMode::Wait)), Refused),
+    (program(Mutex, PollsStatus, Acquire(AcquireMode::Try)), Refused),
+    (program(Mutex, PollsStatus, Acquire(AcquireMode::Timed)), Refused),
     (program(Mutex, AwaitsChanged, Acquire(AcquireMode::Wait)), Refused),
     (program(Mutex, PollsValidUntil, Acquire(AcquireMode::Wait)), Refused),
     (program(Mutex, AwaitsRevoked, Acquire(AcquireMode::Wait)), Refused),
@@ -183,7 +185,6 @@ const EXPECTED_OUTCOMES: &[(Program, Outcome)] = &[
     (program(TwoLocks, AwaitsLost, Acquire(AcquireMode::Wait)), Hang),
     // The holder has stopped, but keeps its guard, and makes no call that waits for that node.
     (program(Mutex, PollsStatus, KeepGuard), Hang),
-    (program(Mutex, PollsStatus, Acquire(AcquireMode::Try)), Hang),
     (program(QueueItem, PollsStatus, Acquire(AcquireMode::Wait)), Hang),
 ];
 
