@@ -138,24 +138,25 @@ impl ContenderQueue {
                 let number = number_of(name)?;
                 Some((name, own_number.map_or(-1, |own| number.offset_from(own))))
             });
-            let reads = offsets.filter(|(_, offset)| *offset <= 0).map(|(name, offset)| async move {
+            let reads = offsets.filter(|(_, offset)| *offset <= 0).map(|(name, offset)| {
                 // Of two nodes with equal numbers, the older is ahead.
-                let is_ahead = |stat: &Stat| offset < 0 || own.is_some_and(|own| stat.czxid < own.created());
-                Ok::<_, Error>(self.is_contender(name, is_ahead).await?.then(|| name.to_string()))
+                self.name_if_contender(name, move |stat| {
+                    offset < 0 || own.is_some_and(|own| stat.czxid < own.created())
+                })
             });
-            join_all(Vec::from_iter(reads)).await.into_iter().find_map(Result::transpose).transpose()
+            first_found(Vec::from_iter(reads)).await
         })
     }
 
     /// Returns a contender of any recipe directly below the queue's path.
     pub(crate) async fn any_contender(&self) -> Result<Option<String>, Error> {
         let names = self.children_if_readable(&self.path).await?;
-        for name in names.iter().filter(|name| number_of(name).is_some()) {
-            if self.is_contender(name, |_| true).await? {
-                return Ok(Some(name.to_string()));
-            }
-        }
-        Ok(None)
+        let numbered = names.iter().filter(|name| number_of(name).is_some());
+        first_found(Vec::from_iter(numbered.map(|name| self.name_if_contender(name, |_| true)))).await
+    }
+
+    async fn name_if_contender(&self, name: &str, is_ahead: impl Fn(&Stat) -> bool) -> Result<Option<String>, Error> {
+        Ok(self.is_contender(name, is_ahead).await?.then(|| name.to_string()))
     }
 
     async fn children_if_readable(&self, path: &str) -> Result<Children, Error> {
@@ -211,6 +212,11 @@ impl ContenderQueue {
     pub(crate) fn foreign_error(&self, name: &str) -> Error {
         ErrorKind::ForeignContender { node: child(&self.path, name).into() }.into()
     }
+}
+
+/// Pipelines `reads`, and returns their first name or error.
+async fn first_found(reads: Vec<impl Future<Output = Result<Option<String>, Error>>>) -> Result<Option<String>, Error> {
+    join_all(reads).await.into_iter().find_map(Result::transpose).transpose()
 }
 
 fn number_of(name: &str) -> Option<Number> {
