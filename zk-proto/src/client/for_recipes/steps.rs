@@ -62,7 +62,7 @@ impl Client {
             loop {
                 {
                     let state = shared.lock();
-                    if !state.has_steps() || state.permanent_end().is_some() {
+                    if !state.has_steps() {
                         return false;
                     }
                     if is_time_up || state.forbids_waiting_for_work() {

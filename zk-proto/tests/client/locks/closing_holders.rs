@@ -111,6 +111,20 @@ async fn close_stops_waiting_for_a_step_once_the_session_is_presumed_lost() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn close_fails_if_the_session_expires_beside_a_step() {
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let work = Work::under_lock(&client).await;
+    let closed = client.close();
+
+    cluster.expire_sessions();
+
+    let error = timeout(SESSION_TIMEOUT, closed).await.unwrap().unwrap_err();
+    assert!(error.to_string().contains("still running"), "{error}");
+    work.finish();
+}
+
+#[tokio::test(start_paused = true)]
 async fn work_that_waits_at_an_await_does_not_delay_the_close() {
     let cluster = Cluster::new();
     let client = cluster.connect().await.unwrap();
