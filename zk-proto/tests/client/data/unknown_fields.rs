@@ -312,21 +312,37 @@ fn publish_after_keeps_unknown_settings_and_publish_removes_them() {
 
 #[test]
 fn an_object_that_takes_the_key_of_another_does_not_get_its_fields() {
-    type Rates = BTreeMap<String, Rate>;
-    let promote = |old: &mut Rates| {
+    #[derive(Serialize, Deserialize)]
+    struct Host {
+        host: String,
+    }
+    type Hosts = BTreeMap<String, Host>;
+    let promote = |old: &mut Hosts| {
         let standby = old.remove("standby").unwrap();
         old.insert("primary".into(), standby);
     };
-    let swap = |old: &mut Rates| old.values_mut().for_each(|value| value.rate = 3 - value.rate);
+    let swap = |old: &mut Hosts| {
+        let mut hosts = old.values_mut();
+        std::mem::swap(hosts.next().unwrap(), hosts.next().unwrap());
+    };
 
-    for standby in [r#"{"rate":2}"#, r#"{"rate":2,"x":2}"#] {
-        let stored = format!(r#"{{"primary":{{"rate":1,"x":1}},"standby":{standby}}}"#);
+    for standby in [r#"{"host":"b"}"#, r#"{"host":"b","x":2}"#] {
+        let stored = format!(r#"{{"primary":{{"host":"a","x":1}},"standby":{standby}}}"#);
         assert_refused(&stored, promote, "x");
         assert_refused(&stored, swap, "x");
     }
     // Here it makes no difference whether the objects have moved.
-    let equal = r#"{"primary":{"rate":1,"x":1},"standby":{"rate":2,"x":1}}"#;
-    assert_eq!(updated(equal, swap), r#"{"primary":{"rate":2,"x":1},"standby":{"rate":1,"x":1}}"#);
+    let equal = r#"{"primary":{"host":"a","x":1},"standby":{"host":"b","x":1}}"#;
+    assert_eq!(updated(equal, swap), r#"{"primary":{"host":"b","x":1},"standby":{"host":"a","x":1}}"#);
+}
+
+#[test]
+fn a_number_that_gets_the_old_value_of_another_has_not_moved() {
+    let add_one = |old: &mut BTreeMap<String, Rate>| old.values_mut().for_each(|value| value.rate += 1);
+
+    let stored = r#"{"api":{"rate":2,"x":1},"web":{"rate":3,"x":2}}"#;
+    assert_eq!(updated(stored, add_one), r#"{"api":{"rate":3,"x":1},"web":{"rate":4,"x":2}}"#);
+    assert_eq!(updated("{\"rate\":2}\r\n", |old: &mut Rate| old.rate += 1), "{\"rate\":3}\r\n");
 }
 
 #[test]

@@ -73,10 +73,13 @@ use crate::recipes::{
 ///   only in such fields;
 /// * both remove a known field from an object that has one and add another, as a change of the
 ///   variant does;
-/// * move an object so that it would lose one or get another object's, or overwrite the field. An
-///   edit counts as a move if it gives one object the value that another object loses.
+/// * move an object so that it would lose one or get another object's, or overwrite the field.
 ///
-/// Then add the field to the type, or remove the old object in a write of its own. Adding, removing
+/// An edit of a string counts as a move if it gives one object the whole value that another object
+/// loses; make such edits in two writes. Any other assignment to a key is an edit of that key's
+/// object, which keeps its unknown fields. To replace the object, remove it first.
+///
+/// After such an error, add the field to the type, or remove the old object in a write of its own. Adding, removing
 /// and reordering elements work as usual.
 ///
 /// A changed list element is written anew, and a set may be written in another order. If the

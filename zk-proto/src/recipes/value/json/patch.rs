@@ -78,7 +78,10 @@ pub(super) fn apply<'a>(
 ) -> Result<Patched, Uncertain<'a>> {
     let mut patch = Patch { strategy, moves: BTreeMap::new(), may_have_leftover: false };
     let text = patch.value(stored, known, new)?;
-    refuse(patch.moves.values().find_map(Move::field_at_stake), "moves an object, or adds an equal one")?;
+    refuse(
+        patch.moves.values().find_map(Move::field_at_stake),
+        "moves an object, or gives one the old value of another",
+    )?;
     Ok(Patched { text, may_have_leftover: patch.may_have_leftover })
 }
 
@@ -113,8 +116,9 @@ impl<'a> Patch<'a> {
         }
         match (stored.kind, known.kind, new.kind) {
             (Kind::Object, Kind::Object, Kind::Object) => {
-                // This is an edit, unless the new value has left another place.
-                if known.unordered_hash != new.unordered_hash {
+                // This is an edit, unless the new value has left another place. Counters and flags
+                // often get another object's old value by chance, so they are no sign of that.
+                if known.text_hash() != new.text_hash() {
                     self.remove(stored, known);
                     self.note_place(new, Some(stored)).has_arrived = true;
                 }

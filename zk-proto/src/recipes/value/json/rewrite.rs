@@ -38,8 +38,8 @@ fn rewrite_with(
     let Ok(known_text) = recode(stored_text) else { return Ok(new_text.to_owned()) };
     // The usual case: the type has written the text, so it has nothing to keep but the order of a
     // `HashMap`.
-    if known_text == stored_text && tree::has_same_order(stored_text, new_text, 0) {
-        return Ok(new_text.to_owned());
+    if known_text == stored_text.trim() && tree::has_same_order(&known_text, new_text, 0) {
+        return Ok(tree::replace(stored_text, &[stored_text.trim()], new_text));
     }
     let stored = Node::parse(stored_text).map_err(redacted_error)?;
     let known = Node::parse(&known_text).map_err(redacted_error)?;

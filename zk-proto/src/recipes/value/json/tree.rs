@@ -109,6 +109,12 @@ impl<'a> Node<'a> {
         combine(self.kind, self.text, known.map(|child| hash_of((&child.name, child.value.known_hash()))))
     }
 
+    /// Returns the `unordered_hash` that the value would have if only its strings counted.
+    pub(super) fn text_hash(&self) -> u64 {
+        let children = self.children.iter().map(|child| hash_of((&child.name, child.value.text_hash())));
+        combine(self.kind, if self.text.starts_with('"') { self.text } else { "" }, children)
+    }
+
     /// Returns a hash of the unknown fields at any depth, or 0 if there are none.
     pub(super) fn unknown_hash(&self) -> u64 {
         let hashes = self.children.iter().filter_map(|Child { name, value, .. }| {
