@@ -17,7 +17,7 @@ fn own_guard_warning(path: &str) -> String {
     format!("WARN acquire waits behind this client's once doubted guard; if its work has ended, drop it path={path:?}")
 }
 
-fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T) {
+fn assert_warns_of_own_guard<T>(paths: &[&str], acquire: impl AsyncFn(&Client) -> T) {
     record_recipes(async |env, recorder| {
         let _held = acquire(&env.client).await;
         env.while_disconnected(env.sleep_ms(10)).await;
@@ -31,7 +31,8 @@ fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T)
             env.sleep_ms(SESSION_MILLIS - 1).await;
             assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);
             env.sleep_ms(2).await;
-            assert_eq!(recorder.take_matching("acquire waits"), [own_guard_warning(path)]);
+            let expected = Vec::from_iter(paths.iter().copied().map(own_guard_warning));
+            assert_eq!(recorder.take_matching("acquire waits"), expected);
             env.sleep_ms(5 * SESSION_MILLIS).await;
             assert_eq!(recorder.take_matching("acquire waits"), [""; 0]);
         };
@@ -42,13 +43,13 @@ fn assert_warns_of_own_guard<T>(path: &str, acquire: impl AsyncFn(&Client) -> T)
 
 #[test]
 fn an_acquire_blocked_by_its_clients_old_guard_warns_once_after_a_session_timeout() {
-    assert_warns_of_own_guard("/app/a", async |client| Lock::new(client, "/a").unwrap().acquire().await.unwrap());
-    assert_warns_of_own_guard("/app/a", async |client| RwLock::new(client, "/a").unwrap().write().await.unwrap());
-    assert_warns_of_own_guard("/app/a", async |client| {
+    assert_warns_of_own_guard(&["/app/a"], async |client| Lock::new(client, "/a").unwrap().acquire().await.unwrap());
+    assert_warns_of_own_guard(&["/app/a"], async |client| RwLock::new(client, "/a").unwrap().write().await.unwrap());
+    assert_warns_of_own_guard(&["/app/a", "/app/b"], async |client| {
         MultiLock::new(client, ["/a", "/b"]).unwrap().acquire().await.unwrap()
     });
     // The guard takes both leases, so further acquires wait. Lease nodes are children of `leases`.
-    assert_warns_of_own_guard("/app/a/leases", async |client| {
+    assert_warns_of_own_guard(&["/app/a/leases"], async |client| {
         Semaphore::new(client, "/a", 2).unwrap().acquire_many(2).await.unwrap()
     });
 }

@@ -148,16 +148,18 @@ fn a_default_latch_takes_turns_with_a_contender_named_like_curators_latch() {
     Theirs::connect(&context, Prefix::Curator { name: "latch-" }).assert_takes_turns_with(leader);
 }
 
-/// With mismatched names there is no mutual exclusion, whichever side acquires first.
+/// With mismatched names, the other crate does not wait for our lock.
 #[test]
-fn a_default_lock_and_a_contender_with_another_name_ignore_each_other() {
+fn a_default_lock_waits_for_a_contender_with_another_name_which_ignores_it() {
     let (context, client) = context_and_client();
     let theirs = Theirs::connect(&context, Prefix::Curator { name: "job-" });
 
     let held = block_on(theirs.acquire());
-    let _ours = acquire(&client, None).finish();
+    let mut ours = acquire(&client, None);
+    ours.assert_waiting();
     // Now the other order. Deleting their node and awaiting the reply leaves only ours.
     block_on(theirs.client.delete(held.lock_path(), None)).unwrap();
+    let _ours = ours.finish();
 
     assert!(!theirs.is_waiting(pin!(theirs.acquire())));
 }
