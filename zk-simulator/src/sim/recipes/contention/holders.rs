@@ -15,6 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use zk_proto::{
+    ErrorKind,
     recipes::{Lock, LockGuard, LockStatus, Loss},
     session::State,
 };
@@ -161,11 +162,16 @@ impl Worker<Holding> {
         // Long enough for an outage to cause a presumed loss, and for more calls after it.
         let end = self.now() + session_timeout * 3;
         while self.now() < end && self.sleep_up_to_ms(1_000).await.is_ok() {
-            // The outer `None` is an error, and the inner one means that the lock is taken.
-            let Some(Some(second)) = self.call_or_check_error(&[lock.path()], lock.acquire_now().or_none()).await
-            else {
-                continue;
+            let scope = self.call_scope(&[lock.path()]);
+            let second = match lock.acquire_now().or_none().await {
+                Err(error) if *error.kind() == ErrorKind::LostGuard => {
+                    self.require(matches!(guard.status(), LockStatus::Lost(_)), || format!("{error}, but it is held"));
+                    continue;
+                }
+                result => self.ok_or_check_error(&scope, result),
             };
+            // The outer `None` is an error, and the inner one means that the lock is taken.
+            let Some(Some(second)) = second else { continue };
             let is_later_session = second.session() != guard.session();
             self.require(is_later_session, || format!("holds {} twice", lock.path()));
             return;
