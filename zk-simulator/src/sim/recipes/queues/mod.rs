@@ -74,7 +74,7 @@ enum TakeOutcome<T> {
     Got(T),
     /// The call has returned `None`, which says that it has found no free item.
     NoItem,
-    /// An `Attempt::Timeout` has given up in an outage.
+    /// An `Attempt::Timeout` has given up in an outage, or after losing its races.
     TimedOut,
     /// The call was dropped: for `Attempt::Cancel`, or because the run has ended.
     Cancelled,
@@ -155,7 +155,9 @@ impl Processes {
             return Ok(TakeOutcome::Cancelled);
         };
         let is_timed_out = result.as_ref().is_err_and(|error| matches!(error.kind(), ErrorKind::TimedOut { .. }));
-        if is_timed_out && matches!(attempt, Attempt::Timeout(_)) && !task.client.state().is_connected() {
+        let has_lost_races = result.as_ref().is_err_and(|error| error.to_string().contains("other consumers"));
+        let is_explained = has_lost_races || !task.client.state().is_connected();
+        if is_timed_out && matches!(attempt, Attempt::Timeout(_)) && is_explained {
             return Ok(TakeOutcome::TimedOut);
         }
         if let Err(error) = &result {
