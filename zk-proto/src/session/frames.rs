@@ -10,6 +10,8 @@ use crate::{
 
 /// The xids that the protocol reserves.
 pub(super) mod xid {
+    /// Not reserved by servers, but no other request of the session has it.
+    pub(crate) const CONFIG: i32 = 0;
     pub(crate) const NOTIFICATION: i32 = -1;
     pub(crate) const PING: i32 = -2;
     pub(crate) const AUTH: i32 = -4;
@@ -40,8 +42,12 @@ pub(super) fn head(xid: i32, op: OpCode, body_len: usize) -> Bytes {
 }
 
 pub(super) fn frame<R: Jute>(xid: i32, op: OpCode, record: &R) -> Bytes {
+    frame_with(xid, op, |out| record.encode(out))
+}
+
+pub(super) fn frame_with(xid: i32, op: OpCode, encode: impl FnOnce(&mut Encoder<'_>)) -> Bytes {
     let mut body = BytesMut::new();
-    record.encode(&mut Encoder::new(&mut body));
+    encode(&mut Encoder::new(&mut body));
     let mut frame = BytesMut::from(&head(xid, op, body.len())[..]);
     frame.unsplit(body);
     frame.freeze()

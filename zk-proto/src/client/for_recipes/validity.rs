@@ -198,7 +198,7 @@ impl ClientState {
 pub(super) struct Lapses {
     /// Returns the current time. Without it, the client only knows the time of the driver's last
     /// run.
-    clock: Option<Clock>,
+    pub(super) clock: Option<Clock>,
     /// The time of the confirmation (100 s in the example), not of its lapse.
     last_lapsed_confirmation: Option<Instant>,
     /// Why no newer confirmation arrived in time.

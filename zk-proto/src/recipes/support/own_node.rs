@@ -4,12 +4,13 @@
 //! transaction make the guard with [`OwnNode::before_create`].
 
 use super::{
+    backoff::Backoff,
     cleanup::{self, Removable},
     futures::first,
     lost_write::{AttemptError, DisconnectCount, LateWriteTracker, WriteError, write_or_find},
     node_to_delete::NodeToDelete,
     orphans,
-    session::{ErrorClass, wait_for_close},
+    session::{ErrorClass, wait_for_close, wait_if_retryable_in_session},
 };
 use crate::{
     SessionId, Zxid,
@@ -17,7 +18,9 @@ use crate::{
         Client, Error, ErrorKind, Sleep,
         for_recipes::{NodeReservation, Ownership, Place},
     },
+    code::ErrorCode,
     path,
+    record::Stat,
 };
 
 /// A guard that deletes an ephemeral node, such as a lock's, when it is dropped.
@@ -126,6 +129,41 @@ impl OwnNode {
             Err(WriteError::InDoubt(_)) => {}
         }
         result.map_err(Error::from)
+    }
+
+    /// Waits until the session has a [proof](crate::Config::quorum_proofs) for a guard of this node.
+    /// Returns at once after a recent write. Returns false if it finds the node deleted.
+    ///
+    /// # Errors
+    ///
+    /// When the session ends.
+    pub(crate) async fn wait_for_proof(&self) -> Result<bool, Error> {
+        // Boxing the rare case keeps the callers' futures small.
+        if self.client.has_proof() { Ok(true) } else { Box::pin(self.renew_proof()).await }
+    }
+
+    async fn renew_proof(&self) -> Result<bool, Error> {
+        let mut backoff = Backoff::THROTTLED;
+        loop {
+            self.client.renew_proof();
+            // This read is answered after the proof, which may take as long as an outage.
+            match self.client.exists(self.path()).in_session(self.session).await {
+                Ok(stat) => {
+                    let is_own = |stat: Stat| !self.has_reusable_name() || stat.czxid == self.created();
+                    if !stat.is_some_and(is_own) {
+                        return Ok(false);
+                    }
+                }
+                // The guard's task handles an ACL that hides the node.
+                Err(error) if error.is_server_code(ErrorCode::NoAuth) => {}
+                Err(error) => wait_if_retryable_in_session(&self.client, error).await?,
+            }
+            if self.client.has_proof() {
+                return Ok(true);
+            }
+            // The proof was throttled or lost, or the server is read-only.
+            backoff.wait(&self.client).await?;
+        }
     }
 
     /// Returns whether a single create was sent, and made this node. No copy can arrive late then.

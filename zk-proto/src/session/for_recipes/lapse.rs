@@ -39,14 +39,16 @@ impl<T, W: Clone> Session<T, W> {
     /// report the later time.
     pub(crate) fn announced_valid_until(&self) -> Option<Instant> {
         match self.state() {
-            State::Suspended { valid_until, .. } => Some(*valid_until),
+            // A guard that began during the disconnect may have an older proof.
+            State::Suspended { valid_until, .. } => Some(self.valid_until()?.min(*valid_until)),
             _ => self.valid_until(),
         }
     }
 
-    /// Returns the send time of the latest request whose reply confirmed the session.
+    /// Returns the send time of the latest request whose reply confirmed the session, or an earlier
+    /// time if the guards' proof is older.
     pub(crate) fn last_confirmed(&self) -> Option<Instant> {
-        self.liveness.confirmed()
+        self.liveness.proven()
     }
 
     /// Returns why the session is not confirmed at `now`, which may be later than the last time

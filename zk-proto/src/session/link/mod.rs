@@ -16,5 +16,6 @@ mod end;
 pub(super) mod handshake;
 pub(crate) mod phase;
 pub(super) mod probe;
+pub(super) mod standalone;
 pub(super) mod time_left;
 mod timeout_fractions;

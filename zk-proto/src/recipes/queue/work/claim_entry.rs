@@ -22,7 +22,7 @@ impl WorkQueue {
         if self.counts_claims() && self.store.name_format.may_repeat(name) {
             // Between a read and the claim, a new entry could get this name, and the count would
             // overwrite its data. No other worker removes a claimed entry, so claim first.
-            return Ok(self.delivery_for(name, Box::pin(self.claim_and_then_count(&target)).await?));
+            return self.delivery_for(name, Box::pin(self.claim_and_then_count(&target)).await?).await;
         }
         if self.counts_claims() {
             // Only a write increments the version, so read the data for the claim to write back.
@@ -32,7 +32,7 @@ impl WorkQueue {
             };
             target.strategy = Strategy::ReadFirstAndCount(Box::new(item));
         }
-        Ok(self.delivery_for(name, target.claim().await?))
+        self.delivery_for(name, target.claim().await?).await
     }
 
     /// Claims an entry that many workers are claiming at the same moment. Only the winner reads the
@@ -43,7 +43,7 @@ impl WorkQueue {
         let mut target = self.claim_target(session, name);
         target.strategy = Strategy::ReadAfterWinning;
         let claimed = self.claim_and_then_count(&target).await?;
-        let Some(delivery) = self.delivery_for(name, claimed) else { return Ok(None) };
+        let Some(delivery) = self.delivery_for(name, claimed).await? else { return Ok(None) };
         if self.exceeds_max_claims(&delivery) {
             self.move_to_dead_letters(delivery).await?;
             return Ok(None);
@@ -68,18 +68,22 @@ impl WorkQueue {
     }
 
     /// Returns the delivery if this worker has won the claim. Forgets an entry that is gone.
-    pub(super) fn delivery_for(&self, name: &str, claimed: ClaimOutcome) -> Option<Delivery> {
+    pub(super) async fn delivery_for(&self, name: &str, claimed: ClaimOutcome) -> Result<Option<Delivery>, Error> {
         match claimed {
             ClaimOutcome::Won(claim_node, item) => {
+                if !claim_node.wait_for_proof().await? {
+                    claim_node.forget();
+                    return Ok(None);
+                }
                 // Hold the claim like a lock, for as long as its node exists.
                 let guard = LockGuard::for_node(claim_node, None);
-                Some(Delivery::new(self, *item, guard))
+                Ok(Some(Delivery::new(self, *item, guard)))
             }
             ClaimOutcome::EntryGone => {
                 self.forget_entry(name);
-                None
+                Ok(None)
             }
-            ClaimOutcome::HeldByOther | ClaimOutcome::EntryOrClaimChanged => None,
+            ClaimOutcome::HeldByOther | ClaimOutcome::EntryOrClaimChanged => Ok(None),
         }
     }
 
