@@ -26,6 +26,7 @@ use zk_proto::{Delivery, client::ask_inet_diag};
 use zk_proto::{
     Instant,
     client::{ClockedDriver, Driver, Io},
+    internal::SleepTime,
 };
 
 /// The maximum number of bytes in a read.
@@ -48,10 +49,12 @@ async fn in_thread<T: Send + 'static>(look_up: impl FnOnce() -> io::Result<T> + 
     receiver.recv().await.map_err(io::Error::other)?
 }
 
-/// Connects a driver to async-std's sockets, timers and clock. The clock starts at zero.
+/// Connects a driver to async-std's sockets, timers and clock. The clock starts at zero, and
+/// keeps running while the machine is suspended.
 #[derive(Clone, Copy, Debug)]
 pub struct AsyncStdIo {
     origin: std::time::Instant,
+    sleep_time: SleepTime,
     #[cfg(feature = "dns-srv")]
     name_server: Option<SocketAddr>,
 }
@@ -61,6 +64,7 @@ impl AsyncStdIo {
     pub fn new() -> Self {
         Self {
             origin: std::time::Instant::now(),
+            sleep_time: SleepTime::start(),
             #[cfg(feature = "dns-srv")]
             name_server: None,
         }
@@ -72,6 +76,7 @@ impl AsyncStdIo {
         // The origin lets the client convert its instants to those of `std`. The clock lets lock
         // guards expire on time, even while the driver does not run.
         driver.set_origin(io.origin);
+        driver.set_sleep_time(io.sleep_time);
         (driver.with_clock(move || io.now()), io)
     }
 
@@ -94,7 +99,7 @@ impl Io for AsyncStdIo {
     type Timer = AsyncStdTimer;
 
     fn now(&self) -> Instant {
-        Instant::ORIGIN + self.origin.elapsed()
+        Instant::ORIGIN + (self.origin.elapsed() + self.sleep_time.measure())
     }
 
     fn wall_clock(&self) -> Option<Duration> {

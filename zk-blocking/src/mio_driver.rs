@@ -99,8 +99,10 @@ impl MioDriver {
         let reactor = Arc::new(Reactor::new(registry.try_clone()?, tokens));
         // The driver has no clock of its own. Give it one that counts from `origin`.
         let origin = reactor.origin;
+        let sleep_time = reactor.sleep_time;
         driver.set_origin(origin);
-        let driver = driver.with_clock(move || zk_proto::Instant::ORIGIN + origin.elapsed());
+        driver.set_sleep_time(sleep_time);
+        let driver = driver.with_clock(move || zk_proto::Instant::ORIGIN + (origin.elapsed() + sleep_time.measure()));
         driver.suggest_no_dedicated_thread();
         let driving = drive(driver, MioIo::new(reactor.clone(), None));
         Ok(Self { reactor, driving: Some(driving), waker, end: None })

@@ -11,6 +11,7 @@ pub struct Inspection {
     pub session: Option<SessionId>,
     pub state: State,
     pub valid_until: Option<Instant>,
+    pub has_guards: bool,
     pub last_zxid: Zxid,
     /// The connection's state transitions so far: one bit for each entry of `internal::TRANSITIONS`.
     pub steps: u32,
@@ -31,6 +32,7 @@ impl Inspection {
             session: session.id(),
             state: session.state().clone(),
             valid_until: session.valid_until(),
+            has_guards: session.guard_count() > 0,
             last_zxid: session.last_zxid(),
             steps: session.steps(),
             backlog: session.backlog_len(),

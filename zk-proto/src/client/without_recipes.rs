@@ -51,6 +51,8 @@ impl ClientState {
     }
 
     pub(super) fn handle_guard_timeout(&mut self) {}
+
+    pub(super) fn handle_clock_setback(&mut self, _: Instant) {}
 }
 
 impl super::Client {

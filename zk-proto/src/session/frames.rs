@@ -10,8 +10,6 @@ use crate::{
 
 /// The xids that the protocol reserves.
 pub(super) mod xid {
-    /// Not reserved by servers, but no other request of the session has it.
-    pub(crate) const CONFIG: i32 = 0;
     pub(crate) const NOTIFICATION: i32 = -1;
     pub(crate) const PING: i32 = -2;
     pub(crate) const AUTH: i32 = -4;

@@ -156,6 +156,11 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
+    #[cfg(feature = "client")]
+    pub(crate) fn guard_count(&self) -> u32 {
+        self.liveness.proof.guards
+    }
+
     /// Handles the first reply from an ensemble. Returns whether guards need proofs from now on.
     fn begin_proofs(&mut self) -> bool {
         if !self.config.quorum_proofs || !self.liveness.has_zookeeper_leader() {

@@ -1,7 +1,9 @@
-//! The only module of this sans-IO crate that reads files or starts threads.
+//! The only module of this sans-IO crate that reads files or clocks, or starts threads.
 
 #[cfg(feature = "recipes")]
 pub(crate) mod parking;
+#[cfg(feature = "client")]
+pub(crate) mod sleep_time;
 
 use core::time::Duration;
 use std::{

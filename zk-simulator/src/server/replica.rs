@@ -181,7 +181,7 @@ impl Server {
         self.replica.as_ref().is_some_and(|replica| replica.refuses_clients)
     }
 
-    pub(super) fn has_requests_to_forward(&self) -> bool {
+    pub(crate) fn has_requests_to_forward(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| !replica.requests_to_forward.is_empty())
     }
 

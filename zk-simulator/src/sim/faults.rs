@@ -52,6 +52,9 @@ pub enum Fault {
     /// A majority of the servers crashes, and starts again later.
     Outage,
     /// A server is cut off from the other servers, and rejoins later.
+    ///
+    /// In workloads of guards, that can be a leader whose followers notice first. They elect another
+    /// leader, while it keeps answering its clients' heartbeats, `sync`s and handshakes.
     Isolation,
     /// A server learns of commits late. In half of the runs, that can also be the leader, whose
     /// `sync` waits only for the writes of the same session.

@@ -125,6 +125,8 @@ pub(crate) struct RunState {
     pub(crate) server_version: Version,
     pub(crate) has_lagging_leader: bool,
     pub(crate) late_writes: Cell<LateWrites>,
+    /// Whether an isolation can depose the leader (see `ensemble/deposed.rs`).
+    pub(crate) has_deposed_leaders: Cell<bool>,
     /// Whether the workload keeps the clients' server list, timeouts and back-off unchanged. Only
     /// then can a check know how soon they must reconnect.
     pub(crate) has_default_timing: Cell<bool>,

@@ -14,7 +14,7 @@ use std::{
 
 use super::{
     launch::{config::Member, ports::loopback},
-    proxy::{Direction, Proxy},
+    proxy::{Direction, Proxy, relay::End},
 };
 
 /// The proxies between the members of an [`Ensemble`](super::Ensemble) that was built with
@@ -64,6 +64,17 @@ impl Peers {
             proxy.refuse();
             proxy.cut();
         }
+    }
+
+    /// As [`sever`](Self::sever), but only member `aware` notices at once. For member `unaware`, the
+    /// connections fall silent.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the two indices are equal, or if either is out of range.
+    pub fn sever_unnoticed(&self, unaware: usize, aware: usize) {
+        self.proxies_between(aware, unaware).iter().for_each(|proxy| proxy.cut_unnoticed(End::Client));
+        self.proxies_between(unaware, aware).iter().for_each(|proxy| proxy.cut_unnoticed(End::Server));
     }
 
     /// Ends every [`silence`](Self::silence), and lets members connect again after

@@ -19,6 +19,8 @@ pub(crate) enum Fault {
     LeaderPaused,
     /// The leader is partitioned from the other servers.
     LeaderCutOff,
+    /// As `LeaderCutOff`, but the followers notice first, and elect a new leader while it serves.
+    LeaderDeposed,
     FollowerKilled,
     /// A follower is shut down gracefully, and restarted at once.
     FollowerStopped,
@@ -47,10 +49,11 @@ pub(crate) enum Fault {
 }
 
 impl Fault {
-    pub(crate) const SERVER_FAULTS: [Self; 10] = [
+    pub(crate) const SERVER_FAULTS: [Self; 11] = [
         Self::LeaderKilled,
         Self::LeaderPaused,
         Self::LeaderCutOff,
+        Self::LeaderDeposed,
         Self::FollowerKilled,
         Self::FollowerStopped,
         Self::FollowerPaused,
@@ -77,6 +80,8 @@ impl Fault {
 enum Partition {
     ConnectionsClosed,
     ConnectionsSilent,
+    /// Silent for the member that is cut off, and closed for the others.
+    NoticedByOthers,
 }
 
 impl Partition {
@@ -118,6 +123,7 @@ pub(super) fn inject_server_fault(
         for other in (0..server_count).filter(|other| *other != member) {
             match partition {
                 Partition::ConnectionsClosed => peer_proxies.sever(member, other),
+                Partition::NoticedByOthers => peer_proxies.sever_unnoticed(member, other),
                 Partition::ConnectionsSilent => {
                     peer_proxies.silence(member, other);
                     peer_proxies.silence(other, member);
@@ -131,6 +137,7 @@ pub(super) fn inject_server_fault(
         Fault::LeaderKilled => kill_and_restart(leader),
         Fault::LeaderPaused => pause(leader),
         Fault::LeaderCutOff => cut_off(leader, Partition::random(rng)),
+        Fault::LeaderDeposed => cut_off(leader, Partition::NoticedByOthers),
         Fault::FollowerKilled => kill_and_restart(follower),
         Fault::FollowerStopped => {
             ensemble.server(follower).stop()?;

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::client_process::Adapter;
+use super::{client_process::Adapter, faults::Fault};
 use crate::parse_in_range;
 
 pub(crate) const HELP: &str = "\
@@ -16,7 +16,7 @@ Usage: chaos [flags]
   --adapter NAMES     all, or some of tokio, async-std, blocking, with commas between (default all)
   --clients N         how many clients each adapter has, 1 to 90 (default 3)
   --rate N            reads and writes of registers a second, all together (default 600)
-  --faults-in WHERE   where faults happen: servers, clients, or all (default all)
+  --faults-in WHERE   where faults happen: servers, clients, or all (default all); leader only deposes leaders
   --timeout SECONDS   the timeout of sessions, 2 to 60 (default 6)
   --out DIR           where the history and the servers' logs go after a violation (default target/chaos)
   --injected-bug NAME a bug to enable in the client, if .ci/with-injected-bugs has built it
@@ -32,7 +32,7 @@ pub(crate) struct Plan {
     pub(crate) rate: u32,
     /// Multiplies all pauses between operations, and so also divides `rate`. No flag sets this.
     pub(crate) pause_factor: u32,
-    pub(crate) has_server_faults: bool,
+    pub(crate) server_faults: &'static [Fault],
     pub(crate) has_client_faults: bool,
     pub(crate) session_timeout: Duration,
     /// Whether clients also run [rounds](super::history::Call::Round) of every recipe. No flag sets
@@ -52,7 +52,7 @@ impl Default for Plan {
             clients: 3,
             rate: 600,
             pause_factor: 1,
-            has_server_faults: true,
+            server_faults: &Fault::SERVER_FAULTS,
             has_client_faults: true,
             session_timeout: Duration::from_secs(6),
             has_rounds: false,
@@ -84,11 +84,15 @@ impl Plan {
             // A client id has two decimal digits for the client's number.
             "--clients" => self.clients = parse_in_range(value, 1, 90)?,
             "--rate" => self.rate = parse_in_range(value, 3, 100_000)?,
-            "--faults-in" if matches!(value, "servers" | "clients" | "all") => {
-                self.has_server_faults = value != "clients";
-                self.has_client_faults = value != "servers";
+            "--faults-in" => {
+                self.server_faults = match value {
+                    "servers" | "all" => &Fault::SERVER_FAULTS,
+                    "leader" => &[Fault::LeaderDeposed],
+                    "clients" => &[],
+                    _ => return Err("expected servers, clients, leader, or all".to_owned()),
+                };
+                self.has_client_faults = matches!(value, "clients" | "all");
             }
-            "--faults-in" => return Err("expected servers, clients, or all".to_owned()),
             "--timeout" => self.session_timeout = Duration::from_secs_f64(parse_in_range(value, 2.0, 60.0)?),
             "--out" => self.out = PathBuf::from(value),
             "--injected-bug" if cfg!(zk_broken) => self.injected_bug = Some(value.to_owned()),

@@ -169,10 +169,10 @@ fn run_clients(
         let process_owner = ProcessOwner::spawn(scope, plan, testbed, schedule, startup_ended_sender);
         let server_faults = scope.spawn(move || {
             _ = startup_ended.recv();
-            if !plan.has_server_faults {
+            if plan.server_faults.is_empty() {
                 return Ok(());
             }
-            schedule.cause_server_faults(testbed, plan.seed).inspect_err(|_| schedule.mark_failed())
+            schedule.cause_server_faults(testbed, plan.server_faults, plan.seed).inspect_err(|_| schedule.mark_failed())
         });
 
         violations.extend(wait_for_end_of_run(plan, testbed, schedule));

@@ -89,11 +89,11 @@ impl FaultSchedule {
     }
 
     /// Injects server faults, with quiet gaps of 1 to 5 s, until the schedule ends.
-    pub(crate) fn cause_server_faults(&self, testbed: &Testbed, seed: u64) -> io::Result<()> {
+    pub(crate) fn cause_server_faults(&self, testbed: &Testbed, faults: &[Fault], seed: u64) -> io::Result<()> {
         let mut rng = Rng::new(seed);
         let mut deck = Vec::new();
         while self.sleep_unless_ended(rng.millis(1_000, 5_000)) {
-            let fault = draw(&mut deck, &Fault::SERVER_FAULTS, &mut rng);
+            let fault = draw(&mut deck, faults, &mut rng);
             self.record_period(fault, "servers", || {
                 self.run_server_fault(testbed, fault, &mut rng)?;
                 // The fault is over, but an election may still be under way. The period includes

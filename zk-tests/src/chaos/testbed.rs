@@ -11,6 +11,7 @@ use zk_testing::ensemble::{Builder, Ensemble, Proxy};
 
 use super::client_process::{Adapter, CONFIG_VARIABLE, ProcessConfig, Writes};
 use super::collector::Collector;
+use super::faults::Fault;
 use super::plan::Plan;
 
 /// How long a client process may take to start, and to end.
@@ -171,6 +172,7 @@ impl ClientProcess {
             pause_factor: plan.pause_factor,
             writes: Writes::Default,
             has_rounds: plan.has_rounds,
+            has_idle_holders: plan.server_faults.contains(&Fault::LeaderDeposed) && !plan.has_rounds,
             injected_bug: plan.injected_bug.clone(),
         };
         let child = Mutex::new(None);

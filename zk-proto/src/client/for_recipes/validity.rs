@@ -173,16 +173,35 @@ impl ClientState {
         }
     }
 
+    /// Handles a loop that passes in a time before the client's.
+    #[cold]
+    pub(in crate::client) fn handle_clock_setback(&mut self, loop_time: Instant) {
+        // The loop's time may only be old, so the clock decides if there is one.
+        let now = self.recipes.lapses.clock.as_ref().map_or(loop_time, |clock| clock());
+        if self.timers.has_lapse_timers() && self.has_clock_gone_back(now) {
+            self.record_lapse_if_due(now);
+        }
+    }
+
+    /// A clock that has gone back would extend guards by as much. Half of the default margin is
+    /// tolerated, because loops with several threads or a cached time take small steps back.
+    fn has_clock_gone_back(&self, clock_time: Instant) -> bool {
+        clock_time < self.now() && self.now().saturating_since(clock_time) >= self.session.timeout() / 8
+    }
+
     fn record_lapse_if_due(&mut self, clock_time: Instant) {
         // A session that was never confirmed cannot lapse.
         let Some(confirmed) = self.session.last_confirmed() else { return };
-        let is_due = self.session.lapse_deadline().is_some_and(|deadline| deadline <= clock_time);
+        let has_clock_gone_back = self.has_clock_gone_back(clock_time);
+        let is_due =
+            has_clock_gone_back || self.session.lapse_deadline().is_some_and(|deadline| deadline <= clock_time);
         let is_recorded = self.recipes.lapses.lapsed_confirmation_since(confirmed).is_some();
         if !is_due || is_recorded || !self.is_open() {
             return;
         }
         self.recipes.lapses.last_lapsed_confirmation = Some(confirmed);
-        self.recipes.lapses.cause = Some(self.session.lapse_cause(clock_time));
+        let cause = if has_clock_gone_back { Lapse::ClockWentBack } else { self.session.lapse_cause(clock_time) };
+        self.recipes.lapses.cause = Some(cause);
         // Fire the guards' timers in the driver's next turn. Timers use the driver's time, which
         // may be before `clock_time`. The driver needs no wake-up: its own timer fires by the lapse
         // deadline.

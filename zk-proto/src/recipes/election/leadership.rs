@@ -9,7 +9,7 @@ use crate::{
     SessionId,
     client::Error,
     recipes::{
-        lock::{FencingToken, LockGuard},
+        lock::{FailingCheck, FencingToken, LockGuard},
         support::fence::{FenceCheck, Sealed},
     },
     request::{Op, Version},
@@ -96,6 +96,7 @@ struct TermFence {
     checks: Vec<FenceCheck>,
     /// Set once the node is gone, or the program has given it up.
     is_gone: AtomicBool,
+    failing_check: FailingCheck,
 }
 
 /// Keeps `Term` unwind safe. The checks only read a guard's status, under a mutex.
@@ -146,7 +147,7 @@ impl Eq for Term {}
 
 impl Term {
     pub(super) fn of(guard: &LockGuard) -> Self {
-        let node = Arc::new(TermFence { checks: guard.fence_checks(), is_gone: AtomicBool::new(false) });
+        let node = Arc::new(TermFence { checks: guard.fence_checks(), ..TermFence::default() });
         Self { node, ..Self::new(guard.fencing_token(), guard.path(), guard.session()) }
     }
 
@@ -183,5 +184,9 @@ impl Term {
     /// [`Candidate::transaction`](super::Candidate::transaction) in that case.
     pub fn check(&self) -> Op<'_> {
         Op::Check { path: &self.path, version: Version::Any }
+    }
+
+    pub(super) fn failing_check(&self) -> Op<'_> {
+        self.node.failing_check.below(&self.path)
     }
 }

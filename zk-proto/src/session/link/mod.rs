@@ -5,7 +5,7 @@
 //!
 //! * [`phase`] lists the phases of a link, and the state that each owns. Begin reading there.
 //! * [`dial`] opens a link, with time limits from [`time_left`] and `timeout_fractions`.
-//! * [`handshake`] and [`auth`] put it into service.
+//! * [`handshake`] and [`auth`] put it into service, unless [`standalone`] refuses its server.
 //! * [`disconnect`] handles its loss, and [`end`] the end of the session.
 //! * [`probe`] asks servers about their state, for example to find a better one.
 

@@ -15,9 +15,9 @@ use crate::{
     record::{GetDataRequest, ReplyHeader},
     session::{
         Session,
-        error::{DisconnectReason, TurnedAway, Violation},
+        error::{DisconnectReason, Violation},
         event::State,
-        frames::{frame, xid},
+        frames::frame,
         proof::is_from_ensemble,
     },
     wire::Decoder,
@@ -33,12 +33,12 @@ const STANDALONE_SERVER_ID: i64 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::session) enum StandaloneCheck {
     Due,
-    InFlight,
+    InFlight { xid: i32 },
     Passed,
 }
 
-pub(in crate::session) fn request() -> Bytes {
-    frame(xid::CONFIG, OpCode::GetData, &GetDataRequest { path: Some(CONFIG_PATH.into()), watch: false })
+pub(in crate::session) fn request(xid: i32) -> Bytes {
+    frame(xid, OpCode::GetData, &GetDataRequest { path: Some(CONFIG_PATH.into()), watch: false })
 }
 
 impl<T, W: Clone> Session<T, W> {
@@ -57,18 +57,20 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     pub(super) fn handle_config_reply(&mut self, header: &ReplyHeader, mut body: Decoder) -> Result<(), Violation> {
-        let Phase::Auth { standalone_check: check @ StandaloneCheck::InFlight, .. } = &mut self.phase else {
+        let Phase::Auth { standalone_check, .. } = &mut self.phase else { return Ok(()) };
+        if *standalone_check != (StandaloneCheck::InFlight { xid: header.xid }) {
             return Err(Violation::Unasked(header.xid));
-        };
-        *check = StandaloneCheck::Passed;
+        }
+        *standalone_check = StandaloneCheck::Passed;
         let is_empty = header.err == ErrorCode::Ok && body.buffer()?.is_none_or(|config| config.is_empty());
         if is_empty && !is_from_ensemble(header.zxid) {
             // No other server knows this session. It has no nodes, so let it expire.
             self.identity = None;
             self.liveness.handle_end();
-            self.drop_link(DisconnectReason::TurnedAway(TurnedAway::Standalone));
+            self.drop_link(DisconnectReason::Standalone);
             return Ok(());
         }
+        self.last_zxid = self.last_zxid.max(header.zxid);
         self.end_if_sasl_required(header.err);
         self.finish_auth_if_answered();
         Ok(())

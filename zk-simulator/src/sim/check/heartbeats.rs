@@ -7,7 +7,8 @@
 //! * The server that answered lost contact with the leader before its report.
 //! * The client had been silent for so long that the session expired before the report arrived.
 //!
-//! The client can detect neither, so the checks do not blame it for such an expiry.
+//! The client can detect neither, so the checks do not blame it for such an expiry. But a client
+//! with guards must detect that its server is a deposed leader, by the lack of a proof.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,6 +37,7 @@ struct Heartbeat {
     resumed_at: Instant,
     /// Whether the server was cut off from the leader before it could report this heartbeat.
     is_lost: bool,
+    is_at_deposed_leader: bool,
 }
 
 #[derive(Debug, Default)]
@@ -43,13 +45,18 @@ pub(crate) struct Heartbeats {
     by_session: BTreeMap<SessionId, Heartbeat>,
     /// Servers that cannot report to the leader.
     cut_off: BTreeSet<usize>,
+    /// Those of them that were cut off as the leader, and whose followers have noticed first.
+    deposed: BTreeSet<usize>,
 }
 
 impl Heartbeats {
     /// Records a session that was created or resumed, by a connect request that was written at
     /// `at`.
     pub(crate) fn connected(&mut self, session: SessionId, timeout: Duration, at: Instant) {
-        let heartbeat = Heartbeat { timeout, at, server: None, resumed_at: Instant::ORIGIN, is_lost: false };
+        // A deposed leader may have answered the handshake.
+        let is_lost = !self.deposed.is_empty();
+        let heartbeat =
+            Heartbeat { timeout, at, server: None, resumed_at: Instant::ORIGIN, is_lost, is_at_deposed_leader: false };
         self.by_session.insert(session, heartbeat);
     }
 
@@ -66,6 +73,7 @@ impl Heartbeats {
         heartbeat.at = heartbeat.at.max(at);
         heartbeat.server = Some(server);
         heartbeat.is_lost = is_lost;
+        heartbeat.is_at_deposed_leader = self.deposed.contains(&server);
     }
 
     /// Records that a server has crashed, or is cut off from the others.
@@ -79,8 +87,19 @@ impl Heartbeats {
         }
     }
 
+    pub(crate) fn record_leader_deposed(&mut self, server: usize, at: Instant) {
+        self.deposed.insert(server);
+        self.record_server_cut_off(server, at);
+    }
+
     pub(crate) fn record_server_rejoined(&mut self, server: usize) {
         self.cut_off.remove(&server);
+        self.deposed.remove(&server);
+    }
+
+    /// Returns whether the last heartbeat of a session went to a deposed leader.
+    pub(crate) fn is_at_deposed_leader(&self, session: SessionId) -> bool {
+        self.by_session.get(&session).is_some_and(|heartbeat| heartbeat.is_at_deposed_leader)
     }
 
     /// Returns the timeout of a session, and the time of its last heartbeat.

@@ -57,6 +57,7 @@ impl Ensemble {
         // Restart the time for which the server counts as continuously healthy.
         member.stable_since = self.now;
         match member.state {
+            State::Serving { .. } if member.deposed.is_some() => self.start_looking(server, self.now),
             State::Serving { .. } => member.state = State::Serving { sync_deadline: None },
             State::Crashed | State::Looking | State::Joining(_) => {}
         }

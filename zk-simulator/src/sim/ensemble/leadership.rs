@@ -193,7 +193,7 @@ impl Ensemble {
         }
     }
 
-    fn is_majority(&self, is_included: impl Fn(&super::Member) -> bool) -> bool {
+    pub(super) fn is_majority(&self, is_included: impl Fn(&super::Member) -> bool) -> bool {
         self.members.iter().filter(|member| is_included(member)).count() * 2 > self.members.len()
     }
 }

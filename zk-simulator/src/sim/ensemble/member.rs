@@ -8,6 +8,7 @@ use std::{
 use zk_proto::{Instant, SessionId};
 
 use super::{
+    deposed::Deposed,
     replication::{Log, Position},
     stall::Stall,
 };
@@ -30,6 +31,8 @@ pub(super) struct Member {
     pub(super) from_leader: Channel<FromLeader>,
     /// An injected fault that holds back one session's requests to the leader.
     pub(super) stall: Option<Stall>,
+    /// Set while it takes itself for the leader, although the others have moved on.
+    pub(super) deposed: Option<Deposed>,
     /// When it next reports its active sessions to the leader.
     pub(super) report_due: Option<Instant>,
     /// The maximum latency of its messages to and from the leader.
@@ -109,6 +112,11 @@ impl<T> Channel<T> {
         self.messages.pop_front().map(|(_, message)| message)
     }
 
+    /// Takes all messages, whether they have arrived or not.
+    pub(super) fn drain(&mut self) -> Vec<T> {
+        self.messages.drain(..).map(|(_, message)| message).collect()
+    }
+
     fn clear(&mut self) {
         self.messages.clear();
     }
@@ -124,6 +132,7 @@ impl Member {
             to_leader: Channel::default(),
             from_leader: Channel::default(),
             stall: None,
+            deposed: None,
             report_due: None,
             lag,
             stable_since: Instant::ORIGIN,
@@ -162,6 +171,7 @@ impl Member {
         self.to_leader.clear();
         self.from_leader.clear();
         self.stall = None;
+        self.deposed = None;
         self.report_due = None;
         self.replica.set_role(role, now);
     }

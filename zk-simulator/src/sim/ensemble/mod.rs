@@ -23,6 +23,7 @@ use std::{
 use bytes::{Bytes, BytesMut};
 use zk_proto::{Instant, SessionId};
 
+mod deposed;
 mod faults;
 mod leadership;
 mod member;
@@ -119,7 +120,11 @@ impl Ensemble {
         let mut rng = Rng::new(seed);
         let mut settings = options.server.clone();
         settings.read_only = None;
-        let committed = Server::new(settings.clone(), rng.number());
+        let mut committed = Server::new(settings.clone(), rng.number());
+        // Only a standalone server stays in epoch 0.
+        if options.servers > 1 {
+            committed.begin_epoch();
+        }
         let first_id = settings.server_id;
         let members = (0..options.servers.max(1)).map(|index| {
             settings.server_id = first_id.wrapping_add(u8::try_from(index).unwrap_or(u8::MAX));

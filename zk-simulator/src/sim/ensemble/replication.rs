@@ -73,6 +73,9 @@ impl Ensemble {
     /// Sends a server's pending requests to the leader, and schedules the report of its active
     /// sessions. A follower reports at the next half tick, and the leader at once.
     pub(super) fn forward_to_leader(&mut self, from: usize) {
+        if self.members.get(from).is_some_and(|member| member.deposed.is_some()) {
+            return self.answer_as_deposed_leader(from);
+        }
         let is_leader = self.leader() == Some(from);
         let half_tick = (self.options.server.tick_time / 2).max(Duration::from_millis(1));
         let Some(member) = self.members.get_mut(from) else { return };

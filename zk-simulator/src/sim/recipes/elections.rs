@@ -127,6 +127,7 @@ enum Role {
 
 impl Script for Participants {
     const CHECK: &'static str = "election";
+    const HAS_DEPOSED_LEADERS: bool = true;
 
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
         match process.random_below(6) {

@@ -33,6 +33,8 @@ pub(super) trait Script: Sized + 'static {
     const END_ON_EXPIRY_ONCE_IN: usize = 6;
     /// How often late writes happen.
     const LATE_WRITES: LateWrites = LateWrites::Rare;
+    /// Whether a deposed leader can answer a `sync`. Checks that rely on a `sync` would then fail.
+    const HAS_DEPOSED_LEADERS: bool = false;
 
     /// Configures the client of a new process.
     fn configure(&self, process: &Process, builder: Builder) -> Builder {
@@ -116,6 +118,7 @@ impl<S: Script> Application for ScriptRunner<S> {
     fn start(&mut self, process: Process, client: Client) {
         // `run_state` belongs to the whole run, so each process sets the same values.
         process.run_state.late_writes.set(S::LATE_WRITES);
+        process.run_state.has_deposed_leaders.set(S::HAS_DEPOSED_LEADERS);
         // Scripts keep the default timeouts, so the simulator can check how soon clients reconnect.
         process.run_state.has_default_timing.set(true);
         let task = Task { process, client, pending_calls: self.pending_calls.clone(), check_name: S::CHECK };

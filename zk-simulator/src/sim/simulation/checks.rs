@@ -28,16 +28,21 @@ impl Simulation {
             if inspection.session != Some(session) {
                 continue;
             }
+            // The client has told its application that the session cannot expire before
+            // `valid_until`. That time is on the process's own clock, which may be skewed.
+            let valid_until = inspection.valid_until.map(|local_time| running.clock.simulated_time(local_time));
+            let validity = sessions::check_validity(*process, session, valid_until, net.now);
+            // The next holder can start now, so guards must have ended.
+            if inspection.has_guards && net.checker.heartbeats.is_at_deposed_leader(session) {
+                return validity;
+            }
             // The client is not to blame if its server may have failed to report a heartbeat to the
             // leader.
             let may_be_unreported = net.checker.heartbeats.may_be_unreported(session, net.now);
             if net.checker.oracle.allow_if(may_be_unreported, Exception::UnreportedHeartbeat) {
                 continue;
             }
-            // The client has told its application that the session cannot expire before
-            // `valid_until`. That time is on the process's own clock, which may be skewed.
-            let valid_until = inspection.valid_until.map(|local_time| running.clock.simulated_time(local_time));
-            sessions::check_validity(*process, session, valid_until, net.now)?;
+            validity?;
             // A client that has given up the session is not expected to keep it alive.
             if matches!(inspection.state, State::Ended(_)) {
                 continue;

@@ -98,6 +98,7 @@ impl Simulation {
                 self.crash(fault, server)
             }
             Fault::Outage => self.crash_majority(),
+            Fault::Isolation if self.run_state.has_deposed_leaders.get() && self.rng.once_in(2) => self.depose_leader(),
             Fault::Isolation => self.isolate_random_server(),
             Fault::Expiry => self.expire_random_session(),
             Fault::ShortPause => self.on_random_process(fault, |sim, process| sim.pause_for_ms(process, 1_000, 5_000)),
@@ -330,6 +331,21 @@ impl Simulation {
         self.ensemble.isolate(server, now);
         self.net.borrow_mut().checker.heartbeats.record_server_cut_off(server, now);
         let after = self.rng.millis(100, 10_000);
+        self.schedule(after, SimEvent::FaultStep(FaultStep::EndIsolation(server)));
+        true
+    }
+
+    /// Returns false if there is no leader, or its followers could not elect another.
+    fn depose_leader(&mut self) -> bool {
+        // With the usual `syncLimit`, it serves for about as long as a session timeout.
+        let serves_for = self.rng.millis(2_000, 12_000);
+        let now = self.now();
+        let Some(server) = self.ensemble.depose_leader(serves_for, now) else { return false };
+        self.isolated.insert(server);
+        self.record_fault(Fault::Isolation, || format!("S{server} is cut off, and the others elect a new leader"));
+        self.net.borrow_mut().record_unreachable_for_all();
+        self.net.borrow_mut().checker.heartbeats.record_leader_deposed(server, now);
+        let after = serves_for + self.rng.millis(0, 3_000);
         self.schedule(after, SimEvent::FaultStep(FaultStep::EndIsolation(server)));
         true
     }

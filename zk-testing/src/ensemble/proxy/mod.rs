@@ -162,6 +162,13 @@ impl Proxy {
         self.relay.set_pieces(pieces);
     }
 
+    /// Refuses new connections, and closes the present ones at `end`. The other peer sees silence.
+    pub(crate) fn cut_unnoticed(&self, end: relay::End) {
+        self.refuse();
+        self.black_hole(Direction::Both);
+        self.relay.cut_one_end(end);
+    }
+
     fn listening(&self) -> MutexGuard<'_, Option<Listener>> {
         self.listening.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -59,6 +59,13 @@ enum Gate {
     Closed,
 }
 
+/// A peer of the proxy.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum End {
+    Client,
+    Server,
+}
+
 /// A connection that must be closed when the proxy cuts all connections.
 #[derive(Debug)]
 struct Connection {
@@ -131,6 +138,18 @@ impl Relay {
             connection.close();
         }
         self.changed.notify_all();
+    }
+
+    /// Closes one socket of each connection. With closed gates, the other peer notices nothing.
+    pub(crate) fn cut_one_end(&self, end: End) {
+        for connection in self.state().connections.values() {
+            let socket = match end {
+                End::Client => &connection.client,
+                End::Server => &connection.server,
+            };
+            // Fails if the peer has closed the socket, and then nothing is left to do.
+            let _ = socket.shutdown(Shutdown::Both);
+        }
     }
 
     pub(crate) fn close_gates(&self, direction: Direction) {

@@ -56,6 +56,8 @@ pub(crate) struct ProcessConfig {
     pub(crate) writes: Writes,
     /// Whether the first two clients also run rounds of every recipe.
     pub(crate) has_rounds: bool,
+    /// Whether each server also gets a client that only holds a lock.
+    pub(crate) has_idle_holders: bool,
     /// The injected bug to enable, if the client was built with `--cfg zk_broken`.
     pub(crate) injected_bug: Option<String>,
 }
@@ -116,6 +118,17 @@ fn run(config: &ProcessConfig) -> io::Result<()> {
             cache_tasks.spawn(&runtime, task);
         }
         runtime.spawn(tasks::record_states(client));
+    }
+    if config.has_idle_holders {
+        // Their numbers follow the highest that `--clients` allows.
+        for (number, server) in (90..).zip(config.servers.split(',')) {
+            let builder = Builder::new(server).map_err(io::Error::other)?;
+            let client = runtime.client(builder.session_timeout(config.session_timeout).random_seed(rng.seed()));
+            let client = Arc::new(RecordedClient::new(client, number, config, recorder.clone(), phase.clone()));
+            clients.push(client.clone());
+            workers.spawn(&runtime, Box::pin(tasks::hold_without_writing(client.clone())));
+            runtime.spawn(tasks::record_states(client));
+        }
     }
     if config.has_rounds {
         for task in rounds::tasks([&clients[0], &clients[1]], config.writes, &mut rng) {

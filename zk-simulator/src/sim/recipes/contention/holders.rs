@@ -69,6 +69,7 @@ enum Reaction {
 
 impl Script for Holding {
     const CHECK: &'static str = "lock";
+    const HAS_DEPOSED_LEADERS: bool = true;
 
     fn start(worker: Worker<Self>) {
         let holder = worker.clone();

@@ -66,6 +66,7 @@ workload! {
 
 impl Script for Locks {
     const CHECK: &'static str = "lock";
+    const HAS_DEPOSED_LEADERS: bool = true;
 
     fn start(worker: Worker<Self>) {
         spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);

@@ -43,6 +43,7 @@ workload! {
 
 impl Script for MultiLocks {
     const CHECK: &'static str = "multi-lock";
+    const HAS_DEPOSED_LEADERS: bool = true;
 
     fn start(worker: Worker<Self>) {
         spawn_contenders(&worker, MAX_TASKS_PER_PROCESS, &GUARDED, Worker::<Self>::lock_once);

@@ -86,6 +86,7 @@ impl Holders {
 
 impl Script for Holders {
     const CHECK: &'static str = "rw lock";
+    const HAS_DEPOSED_LEADERS: bool = true;
 
     fn start(worker: Worker<Self>) {
         spawn_contenders(&worker, MAX_TASKS, &GUARDED, Worker::<Self>::lock_once);

@@ -114,6 +114,7 @@ struct Holders {
 
 impl Script for Holders {
     const CHECK: &'static str = "semaphore";
+    const HAS_DEPOSED_LEADERS: bool = true;
 
     fn start(worker: Worker<Self>) {
         worker.spawn(worker.clone().change_limit());

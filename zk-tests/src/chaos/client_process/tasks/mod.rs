@@ -1,6 +1,7 @@
 //! The workload of a chaos run: the tasks that each client runs concurrently.
 
 mod caches;
+mod idle_holders;
 mod locks;
 mod nodes;
 mod queues;
@@ -19,6 +20,7 @@ use super::recorded_client::{REQUEST_TIMEOUT, RecordedClient};
 use crate::chaos::history::{Observation, now};
 
 pub(super) use caches::caches;
+pub(super) use idle_holders::hold_without_writing;
 
 /// The number of tasks of a client that read and write registers.
 pub(super) const REGISTER_TASKS: u32 = 3;
