@@ -225,3 +225,16 @@ fn two_locks_are_free_again_after_a_loss_once_both_guards_are_dropped() {
         }
     });
 }
+
+#[test]
+fn a_write_under_a_removed_guard_names_the_lock() {
+    run(async |env| {
+        let guard = Lock::new(&env.client, "/orders").unwrap().acquire().await.unwrap();
+        env.delete_holder_node(guard.path()).await;
+
+        let error = guard.transaction().set_data("/", "late", None).await.unwrap_err();
+
+        assert_eq!(error.code(), Some(ErrorCode::NoNode));
+        assert!(error.to_string().contains(guard.path()), "{error}");
+    });
+}

@@ -4,6 +4,7 @@ mod aged_paths;
 #[cfg(feature = "test-hooks")]
 mod busy_or_outage;
 #[cfg(feature = "test-hooks")]
+mod clocks;
 mod closing_holders;
 #[cfg(feature = "test-hooks")]
 mod contention;
@@ -39,6 +40,7 @@ mod not_acquired;
 mod outages;
 #[cfg(feature = "test-hooks")]
 mod overload;
+mod quorum_proofs;
 mod read_only_servers;
 mod refusals;
 mod request_timeout;

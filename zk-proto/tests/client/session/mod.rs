@@ -9,3 +9,4 @@ mod prometheus;
 mod resumption;
 mod sasl;
 mod sessions;
+mod standalone;

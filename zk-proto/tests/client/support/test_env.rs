@@ -210,6 +210,10 @@ impl TestEnv {
         self.shared.now.set(self.now() + time);
     }
 
+    pub(crate) fn set_clock(&self, now: Instant) {
+        self.shared.now.set(now);
+    }
+
     /// Lets each client react to a frame before it gets the next one.
     pub(crate) fn deliver_frames_singly(&self) {
         self.shared.delivers_singly.set(true);
