@@ -52,7 +52,7 @@ impl ClientState {
 
     pub(super) fn handle_guard_timeout(&mut self) {}
 
-    pub(super) fn handle_clock_setback(&mut self, _: Instant) {}
+    pub(super) fn handle_clock_setback(&mut self, _: Instant, _: &mut DeferredWakes) {}
 }
 
 impl super::Client {

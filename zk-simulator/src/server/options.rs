@@ -182,7 +182,8 @@ pub struct Options {
     pub max_connections_per_address: usize,
     /// The port in the answer to `conf`.
     pub client_port: u16,
-    /// The upper byte of session ids.
+    /// The upper byte of session ids. Default: 2, so that the server can stand for a whole ensemble.
+    /// A real standalone server has 1, and a client that lists several servers refuses it.
     pub server_id: u8,
     /// The Unix time at `Instant::ORIGIN`. `ctime` and `mtime` follow from it.
     pub wall_clock: Duration,
@@ -219,7 +220,7 @@ impl Default for Options {
             reconfig_enabled: false,
             max_connections_per_address: 0,
             client_port: 0,
-            server_id: 1,
+            server_id: 2,
             wall_clock: Duration::from_secs(1_700_000_000),
             order: Order::default(),
             output_pause_bytes: 1 << 20,

@@ -23,7 +23,7 @@ use crate::{
     client::{
         Client, Sleep,
         priority::Priority,
-        state::{ClientState, Clock, timers::When},
+        state::{ClientState, Clock, deferred_wakes::DeferredWakes, timers::When},
     },
     session::{Lapse, State},
 };
@@ -175,11 +175,14 @@ impl ClientState {
 
     /// Handles a loop that passes in a time before the client's.
     #[cold]
-    pub(in crate::client) fn handle_clock_setback(&mut self, loop_time: Instant) {
+    pub(in crate::client) fn handle_clock_setback(&mut self, loop_time: Instant, wakes: &mut DeferredWakes) {
         // The loop's time may only be old, so the clock decides if there is one.
         let now = self.recipes.lapses.clock.as_ref().map_or(loop_time, |clock| clock());
-        if self.timers.has_lapse_timers() && self.has_clock_gone_back(now) {
+        if self.has_clock_gone_back(now) {
             self.record_lapse_if_due(now);
+            // By the loop's clock, the guards' timers would be due only once it has caught up.
+            let driver_time = self.now();
+            self.timers.handle_timeout(driver_time, wakes);
         }
     }
 

@@ -98,7 +98,8 @@ fn a_guard_ends_with_its_proof_although_syncs_and_handshakes_succeed() {
     run_with_short_session(async |env| {
         elect_leader(&env);
         let guard = acquire(&env.client).await;
-        stop_commits(&env);
+        // Throttling has a cause of its own.
+        env.refuse_all(&[OpCode::Multi], ErrorCode::SystemError);
 
         let lost_after = timed(&env, async {
             env.sleep_ms(8_000).await;
@@ -238,7 +239,7 @@ fn a_leader_leads_again_only_with_a_new_proof() {
     run_with_short_session(async |env| {
         elect_leader(&env);
         let candidate = LeaderLatch::new(&env.client, "/e").unwrap().campaign();
-        candidate.gained().await.unwrap();
+        let _term = candidate.gained().await.unwrap();
 
         stop_commits(&env);
         env.sleep_ms(9_600).await;

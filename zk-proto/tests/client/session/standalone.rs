@@ -2,7 +2,8 @@
 
 use crate::prelude::*;
 
-/// Returns a client of the in-memory server, which stands behind every name.
+/// Returns a client of the in-memory server, which stands behind every name, and has the id of a
+/// standalone server.
 fn client_of(env: &TestEnv, servers: &str) -> Client {
     env.new_client_with(|_| Builder::new(servers).unwrap())
 }

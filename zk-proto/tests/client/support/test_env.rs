@@ -362,6 +362,7 @@ impl Shared {
         // ZooKeeper 3.9.6 applies ACLs to the events that it sends after a reconnect too.
         options.withhold_replayed_events = version == Version::V3_9;
         options.enforce_quota = true;
+        options.server_id = 1;
         options.container_check_interval = Duration::from_secs(10);
         Self {
             server: RefCell::new(JournaledServer::new(options)),

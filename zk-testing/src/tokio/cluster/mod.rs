@@ -79,7 +79,7 @@ impl Cluster {
             options.max_session_timeout = None;
             options.extended_types = false;
         }
-        adapt_options(&mut options);
+        unsort_if_explored(&mut options);
         Self::serve(Server::new(options, 0))
     }
 
@@ -96,7 +96,7 @@ impl Cluster {
     /// Outside a tokio runtime with a timer.
     #[track_caller]
     pub fn from_builder(builder: test_server::Builder) -> std::io::Result<Self> {
-        Ok(Self::serve(builder.options(adapt_options).server()?))
+        Ok(Self::serve(builder.options(unsort_if_explored).server()?))
     }
 
     #[track_caller]
@@ -175,15 +175,6 @@ hooks!(Cluster);
 /// Returns whether this thread runs a test under `explore`.
 fn is_explored() -> bool {
     Recording::current().is_some()
-}
-
-fn adapt_options(options: &mut Options) {
-    // The server stands for all entries of a connect string. With the id of a standalone server, a
-    // client that lists several would refuse it.
-    if options.server_id == 1 {
-        options.server_id = 2;
-    }
-    unsort_if_explored(options);
 }
 
 /// Under `explore`, makes the server return children unsorted, as real servers do: they use the
