@@ -1,7 +1,8 @@
 //! Entering: a member creates its node, and acts on [`Snapshot`]s until it is inside or times out.
 
 use super::{
-    DoubleBarrier, DoubleBarrierGuard, DoubleBarrierLayout, is_conflict, kazoo, members,
+    DoubleBarrier, DoubleBarrierGuard, DoubleBarrierLayout, is_conflict, members,
+    roll_call::{ANSWERS_SUFFIX, Attendance},
     snapshot::{EntryState, Snapshot},
 };
 use crate::{
@@ -10,13 +11,14 @@ use crate::{
     code::{CreateMode, ErrorCode},
     recipes::support::{
         cleanup::{child, wait_for_removals},
-        futures::{BoxFuture, first},
+        futures::{BoxFuture, first, join_all, select_all},
         orphans::new_node_guid,
         own_node::OwnNode,
-        protected::{self, NodeSpec},
+        protected::NodeSpec,
         recheck::CheckedWatcher,
         session::{ErrorClass, wait_for_session, wait_if_retryable_in_session},
     },
+    record::Stat,
     request::{Children, Create2},
     session::Sent,
 };
@@ -64,6 +66,7 @@ impl DoubleBarrier {
             Some(snapshot) => Ok(snapshot),
             None => Snapshot::read(self, &own).await,
         };
+        let mut last_answer = own.created();
         loop {
             let mut snapshot = match read {
                 Ok(snapshot) => snapshot,
@@ -74,7 +77,7 @@ impl DoubleBarrier {
                 }
                 Err(error) => return Err(error),
             };
-            let step = self.act_on(&mut snapshot, &own, deadline).await;
+            let step = self.act_on(&mut snapshot, &own, &mut last_answer, deadline).await;
             match step {
                 Ok(Step::Inside(round)) => return Ok(Attempt::Inside { own, round }),
                 Ok(Step::TimedOut) => {
@@ -90,7 +93,7 @@ impl DoubleBarrier {
                 Err(error) if is_conflict(&error) => {}
                 Err(error) => wait_if_retryable_in_session(&self.client, error).await?,
             }
-            read = self.read_again(&own, snapshot).await;
+            read = snapshot.read_again(self, &own).await;
         }
     }
 
@@ -98,8 +101,11 @@ impl DoubleBarrier {
     async fn create_member_node(&self, session: SessionId) -> Result<(OwnNode, Option<Snapshot>), Error> {
         let guid = new_node_guid(&self.client, session, &self.path);
         let name = match self.layout {
-            DoubleBarrierLayout::Curator => guid.dashed(),
-            DoubleBarrierLayout::Kazoo => kazoo::member_name(guid),
+            DoubleBarrierLayout::Curator => format!("{}{ANSWERS_SUFFIX}", guid.dashed()),
+            // Sorts before the names of kazoo, so that a member of this client leaves last. kazoo
+            // deletes `ready` only when it begins to leave. If a slower member creates `ready` again,
+            // and kazoo is the last to leave, it takes that node for a member and waits for it.
+            DoubleBarrierLayout::Kazoo => format!("00000000{}{ANSWERS_SUFFIX}", guid.to_hex()),
         };
         let spec = NodeSpec {
             parent: &self.path,
@@ -111,26 +117,19 @@ impl DoubleBarrier {
             acl: self.acl.as_deref(),
             mode: CreateMode::Ephemeral,
         };
-        match self.layout {
-            DoubleBarrierLayout::Curator => Ok((protected::create(&self.client, session, &spec).await?, None)),
-            DoubleBarrierLayout::Kazoo => kazoo::create_and_read(self, session, &spec).await,
-        }
+        Snapshot::read_behind_create(self, session, &spec).await
     }
 
-    async fn read_again(&self, own: &OwnNode, previous: Snapshot) -> Result<Snapshot, Error> {
-        match self.layout {
-            // Trusts no event, because older releases of Keeper send one for a failed opening.
-            DoubleBarrierLayout::Curator => {
-                drop(previous);
-                Snapshot::read(self, own).await
-            }
-            DoubleBarrierLayout::Kazoo => kazoo::read_again(self, own, previous).await,
-        }
-    }
-
-    async fn act_on(&self, snapshot: &mut Snapshot, own: &OwnNode, deadline: &mut Deadline<'_>) -> Result<Step, Error> {
+    /// `last_answer` is the zxid of the member's last answer to a roll call, or else of its create.
+    async fn act_on(
+        &self,
+        snapshot: &mut Snapshot,
+        own: &OwnNode,
+        last_answer: &mut Zxid,
+        deadline: &mut Deadline<'_>,
+    ) -> Result<Step, Error> {
         let session = own.session();
-        match snapshot.state {
+        let awaited = match snapshot.state {
             EntryState::OwnNodeGone => return Ok(Step::OwnNodeGone),
             EntryState::OpenedAfterArrival(round) => return Ok(Step::Inside(round)),
             EntryState::OpenedBeforeArrival(round) => {
@@ -140,33 +139,97 @@ impl DoubleBarrier {
                     return Ok(Step::Inside(round));
                 }
                 // All members of that round are gone, but have left `ready` behind.
-                self.close_abandoned_round(session, snapshot.barrier_version).await?;
+                self.close_abandoned_round(own, snapshot.barrier_version).await?;
+                return Ok(Step::ReadAgain);
             }
-            EntryState::EnoughMembers => self.open(session, &snapshot.names, snapshot.barrier_version).await?,
-            // Only this state has to wait, so only it can time out.
-            EntryState::TooFewMembers if deadline.has_passed => {
-                // Fails as a conflict if the barrier has opened since the snapshot.
-                self.withdraw(session, own, snapshot.barrier_version).await?;
-                return Ok(Step::TimedOut);
-            }
-            EntryState::TooFewMembers => {
-                // If each member kept its list, memory would grow with the square of their number.
-                snapshot.names = Children::default();
-                self.wait_for_change(own, snapshot, deadline).await?;
-            }
+            EntryState::EnoughMembers => match self.try_to_open(snapshot, own, deadline.has_passed).await? {
+                Opening::Advanced => return Ok(Step::ReadAgain),
+                Opening::WaitsFor(awaited) => awaited,
+            },
+            EntryState::TooFewMembers => Awaited::Arrival,
+        };
+        if deadline.has_passed {
+            // Fails as a conflict if the barrier has opened since the snapshot.
+            self.withdraw(session, own, snapshot.barrier_version).await?;
+            return Ok(Step::TimedOut);
         }
+        // If each member kept its list, memory would grow with the square of their number.
+        snapshot.names = Children::default();
+        let is_caller = matches!(awaited, Awaited::Answers(_));
+        if !is_caller && *last_answer < snapshot.last_write {
+            *last_answer = self.answer_roll_call(own).await?;
+        }
+        self.wait_for_change(own, snapshot, awaited, deadline).await?;
         Ok(Step::ReadAgain)
     }
 
-    /// Waits until `ready` or the member's own node changes, or the deadline passes.
+    /// Takes the next step towards opening a barrier that has enough nodes.
+    async fn try_to_open(&self, snapshot: &Snapshot, own: &OwnNode, has_timed_out: bool) -> Result<Opening, Error> {
+        let mut attendance = Attendance::without_roll_call(self, snapshot, own);
+        if attendance.present.len() < self.min_members {
+            match self.find_caller(snapshot, own).await? {
+                Some(caller) if caller == own.name() => attendance = Attendance::read(self, snapshot, own).await?,
+                Some(caller) => return Ok(Opening::WaitsFor(Awaited::Caller(child(&self.path, &caller)))),
+                None if has_timed_out => return Ok(Opening::WaitsFor(Awaited::Arrival)),
+                None => return self.call_roll(own, snapshot.barrier_version).await.map(|()| Opening::Advanced),
+            }
+        }
+        let Some(counted) = attendance.present.get(..self.min_members) else {
+            return Ok(Opening::WaitsFor(Awaited::Answers(attendance.into_awaited(self.min_members))));
+        };
+        self.open(own.session(), counted, snapshot.barrier_version).await?;
+        Ok(Opening::Advanced)
+    }
+
+    /// Returns the name of the member that has called the roll since `own` arrived, if it is still
+    /// there. Fails as a conflict if the barrier's node has changed since the snapshot.
+    async fn find_caller(&self, snapshot: &Snapshot, own: &OwnNode) -> Result<Option<String>, Error> {
+        if snapshot.last_write < own.created() {
+            return Ok(None);
+        }
+        let (caller, stat) = self.client.get_data(&self.path).in_session(own.session()).await?;
+        if stat.mzxid != snapshot.last_write {
+            return Err(ErrorKind::Server(ErrorCode::BadVersion).into());
+        }
+        Ok(members(snapshot.names.iter()).find(|name| name.as_bytes() == caller).map(str::to_owned))
+    }
+
+    /// Watches the member's own node, the barrier's node and the awaited ones. Returns `None` if a
+    /// change has already happened.
+    async fn watch_nodes(
+        &self,
+        own: &OwnNode,
+        last_write: Zxid,
+        awaited: Awaited,
+    ) -> Result<Option<Vec<CheckedWatcher>>, Error> {
+        // Each node comes with the `mzxid` that it must still have, if its data matters.
+        let watch = async |path: &str, seen: Option<Zxid>| {
+            let (_, stat, watcher) = self.client.get_data(path).watch().in_session(own.session()).await?;
+            let is_unchanged = seen.is_none_or(|seen| seen == stat.mzxid);
+            Ok::<_, Error>(is_unchanged.then(|| CheckedWatcher::of_data(&self.client, path, Some(stat), watcher)))
+        };
+        let others = match awaited {
+            Awaited::Arrival => Vec::new(),
+            Awaited::Caller(path) => vec![(path, None)],
+            Awaited::Answers(silent) => silent.into_iter().map(|(path, stat)| (path, Some(stat.mzxid))).collect(),
+        };
+        let mut watches = vec![watch(own.path(), None), watch(&self.path, Some(last_write))];
+        for (path, seen) in &others {
+            watches.push(watch(path, *seen));
+        }
+        join_all(watches).await.into_iter().collect()
+    }
+
+    /// Waits until `ready` or a [watched node](Self::watch_nodes) changes, or the deadline passes.
     async fn wait_for_change(
         &self,
         own: &OwnNode,
         snapshot: &mut Snapshot,
+        awaited: Awaited,
         deadline: &mut Deadline<'_>,
     ) -> Result<(), Error> {
-        let (_, stat, watcher) = self.client.get_data(own.path()).watch().in_session(own.session()).await?;
-        let mut own_watcher = CheckedWatcher::of_data(&self.client, own.path(), Some(stat), watcher);
+        let Some(mut watchers) = self.watch_nodes(own, snapshot.last_write, awaited).await? else { return Ok(()) };
+        let node_changed = select_all(Vec::from_iter(watchers.iter_mut().map(CheckedWatcher::changed)));
         let timer = deadline.timer.as_mut();
         let time_up = async {
             match timer {
@@ -176,7 +239,7 @@ impl DoubleBarrier {
         };
         deadline.has_passed = first! {
             _ = snapshot.ready_changed() => false,
-            _ = own_watcher.changed() => false,
+            _ = node_changed => false,
             _ = time_up => true,
         };
         Ok(())
@@ -192,12 +255,10 @@ impl DoubleBarrier {
 /// data to the barrier's node, to raise its version. `a` tries to delete its own node, in a
 /// transaction that checks the old version. That fails, so `a` enters after all.
 impl DoubleBarrier {
-    /// Opens the barrier, if the first `min_members` members still exist. Any others may have left.
-    async fn open(&self, session: SessionId, names: &Children, version: i32) -> Result<(), Error> {
-        let checked: Vec<String> =
-            members(names.iter()).take(self.min_members).map(|name| child(&self.path, name)).collect();
+    /// Opens the barrier, if the `counted` members still exist. Any others may have left.
+    async fn open(&self, session: SessionId, counted: &[String], version: i32) -> Result<(), Error> {
         let mut multi = self.client.multi().set_data(&self.path, b"", version);
-        for path in &checked {
+        for path in counted {
             multi = multi.check(path, None);
         }
         let create_ready = Create2 { acl: self.acl.as_deref(), ..Create2::new(&self.ready_path, b"") };
@@ -206,9 +267,12 @@ impl DoubleBarrier {
 
     /// Closes a barrier that is still open from its previous round: all those members have gone
     /// without deleting `ready`.
-    async fn close_abandoned_round(&self, session: SessionId, version: i32) -> Result<(), Error> {
-        let multi = self.client.multi().set_data(&self.path, b"", version).delete(&self.ready_path, None);
-        multi.in_session(session).await.map(|_| ())
+    ///
+    /// Also checks the node `own`, so that a late copy of this write fails in a recreated container,
+    /// whose versions repeat.
+    async fn close_abandoned_round(&self, own: &OwnNode, version: i32) -> Result<(), Error> {
+        let multi = self.client.multi().set_data(&self.path, b"", version).check(own.path(), None);
+        multi.delete(&self.ready_path, None).in_session(own.session()).await.map(|_| ())
     }
 
     /// Deletes the member's own node after a timeout. Fails if the barrier has opened since it was
@@ -262,6 +326,23 @@ enum Step {
     TimedOut,
     OwnNodeGone,
     ReadAgain,
+}
+
+/// The result of one step towards opening the barrier.
+enum Opening {
+    /// The member has called the roll, or opened the barrier.
+    Advanced,
+    WaitsFor(Awaited),
+}
+
+/// What a member waits for while the barrier is closed.
+enum Awaited {
+    /// A further member, which will call the roll.
+    Arrival,
+    /// The member at this path, which has called the roll.
+    Caller(String),
+    /// An answer to its own roll call, from one of the members at these paths.
+    Answers(Vec<(String, Stat)>),
 }
 
 struct Deadline<'a> {

@@ -1,6 +1,6 @@
 //! Leaving: a member waits for the others in a fixed order, and the last one closes the barrier.
 
-use super::{DoubleBarrier, is_conflict, kazoo, members};
+use super::{DoubleBarrier, DoubleBarrierLayout, is_conflict, members};
 use crate::{
     SessionId, Zxid,
     client::{Error, OneShotWatcher},
@@ -163,7 +163,8 @@ impl DoubleBarrierGuard {
         for name in members(names.iter()) {
             let path = child(&self.barrier.path, name);
             let found = self.barrier.client.exists(&path).retry_throttled().await?;
-            let counts_even_if_late = name == self.name && kazoo::latecomer_keeps_its_turn(self.barrier.layout);
+            // A latecomer keeps its turn beside kazoo, which leaves when the lowest node is deleted.
+            let counts_even_if_late = name == self.name && self.barrier.layout == DoubleBarrierLayout::Kazoo;
             if found.is_some_and(|stat| stat.czxid < self.round || counts_even_if_late) {
                 inside.push(name);
             }
@@ -179,7 +180,7 @@ impl DoubleBarrierGuard {
     }
 
     /// Deletes the member's own node and `ready` in one transaction. Fails unless the barrier's
-    /// node still has `version`. Opening, closing or joining an open barrier raises that version.
+    /// node still has `version`. Each write of a member raises that version.
     async fn close_barrier(&mut self, names: &Children, version: i32) -> Result<(), Error> {
         let barrier = &self.barrier;
         // This `set_data` checks the version, and raises it.

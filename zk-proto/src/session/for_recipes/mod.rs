@@ -12,7 +12,11 @@ mod lapse;
 pub(crate) mod late_writes;
 mod receipts;
 
-use super::{Session, link::auth::Auth, requests::window};
+use super::{
+    Session,
+    link::{auth::Auth, phase::Phase},
+    requests::window,
+};
 use crate::hash::HashKey;
 
 pub(crate) const RECENT_BYTES: usize = window::RECENT_BYTES;
@@ -20,6 +24,13 @@ pub(crate) const RECENT_BYTES: usize = window::RECENT_BYTES;
 impl<T, W: Clone> Session<T, W> {
     pub(crate) fn hash_key(&self) -> HashKey {
         self.watches.hash_key
+    }
+
+    /// Returns whether the session is connected to a server that may be ClickHouse Keeper. That
+    /// includes a Keeper without feature flags, which shows only in the lack of recursive watches.
+    pub(crate) fn may_be_on_keeper(&self) -> bool {
+        let Phase::Ready(ready) = &self.phase else { return false };
+        ready.may_be_keeper() || ready.unsupported.has_recursive_watches()
     }
 
     /// Returns `(max_request_bytes, id_bytes)`. `id_bytes` estimates how much an ACL grows when the

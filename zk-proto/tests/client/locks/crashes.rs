@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use zk_proto::{
     Client,
     client::Builder,
-    recipes::{DoubleBarrier, Group, Membership, Semaphore},
+    recipes::{DoubleBarrier, Semaphore},
 };
 use zk_testing::tokio::Cluster;
 
@@ -57,34 +57,42 @@ async fn is_admitted(client: &Client, path: &str) -> bool {
     DoubleBarrier::new(client, path, 3).unwrap().enter_within(MINUTE).or_none().await.unwrap().is_some()
 }
 
-/// Waits until no other session is a member with this process's id.
-async fn join_group(client: &Client) -> Membership {
-    let membership = Group::new(client, "/members").unwrap().join("bert", b"").unwrap();
-    membership.joined().await.unwrap();
-    membership
+#[tokio::test(start_paused = true)]
+async fn a_restarted_member_counts_once() {
+    let cluster = Cluster::new();
+    enter_in_background(&connect(&cluster).await, "/step");
+    // The node of each earlier process is still there when the next one arrives.
+    for _ in 0..3 {
+        let client = connect(&cluster).await;
+        enter_in_background(&client, "/step");
+        sleep(SECOND).await;
+        crash(&client);
+    }
+    let restarted = connect(&cluster).await;
+
+    // The third member has not started.
+    assert!(!is_admitted(&restarted, "/step").await);
+
+    enter_in_background(&connect(&cluster).await, "/step");
+    assert!(is_admitted(&restarted, "/step").await);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_restarted_member_counts_twice_unless_it_first_joins_a_group() {
-    for joins_group in [false, true] {
-        let cluster = Cluster::new();
+async fn the_node_of_a_crashed_member_does_not_delay_the_opening() {
+    let cluster = Cluster::new();
+    let crashed = connect(&cluster).await;
+    enter_in_background(&crashed, "/step");
+    sleep(SECOND).await;
+    crash(&crashed);
+    for _ in 0..2 {
         enter_in_background(&connect(&cluster).await, "/step");
-        let client = connect(&cluster).await;
-        let _old_membership = join_group(&client).await;
-        enter_in_background(&client, "/step");
         sleep(SECOND).await;
-
-        crash(&client);
-        let restarted = connect(&cluster).await;
-        let _membership = if joins_group { Some(join_group(&restarted).await) } else { None };
-
-        // The third member has not started.
-        assert_eq!(is_admitted(&restarted, "/step").await, !joins_group);
-        if joins_group {
-            enter_in_background(&connect(&cluster).await, "/step");
-            assert!(is_admitted(&restarted, "/step").await);
-        }
     }
+    let start = Instant::now();
+
+    assert!(is_admitted(&connect(&cluster).await, "/step").await);
+
+    assert!(start.elapsed() < SECOND);
 }
 
 #[tokio::test(start_paused = true)]

@@ -152,7 +152,7 @@ pub async fn a_ready_node_of_a_crashed_round_lets_no_member_in(context: TestCont
     assert!(client.exists("/stale/ready").await.unwrap().is_none(), "the stale `ready` is deleted");
 }
 
-/// A waiting member watches `ready`. The watch event alone must not let the member in.
+/// A waiting member watches `ready`. Older releases of Keeper send its event for a failed opening.
 pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
     let one = context.client().await;
     let two = context.client().await;
@@ -160,11 +160,10 @@ pub async fn a_spurious_event_lets_no_member_in(context: TestContext) {
     let waiting = context.spawn(async move { barrier.enter().await.unwrap() });
     wait_for_children(&two, "/rooms/startled", 1).await;
 
-    // Another client creates and deletes `ready` in one transaction, so there is an event, but the
-    // barrier is not open.
-    let fire_spurious_event = || two.multi().create("/rooms/startled/ready", b"").delete("/rooms/startled/ready", None);
+    // Another client tries to open the barrier, but a member that it has counted is gone.
+    let open = || two.multi().create("/rooms/startled/ready", b"").check("/rooms/startled/gone", None);
     for _ in 0..3 {
-        fire_spurious_event().await.unwrap();
+        open().await.unwrap_err();
     }
     // One more round trip gives the waiter some time to react to the events.
     with_timeout(two.sync("/")).await.unwrap();

@@ -10,7 +10,6 @@ use zk_blocking::{
     Client,
     recipes::{Barrier, DoubleBarrier, DoubleBarrierLayout},
 };
-use zk_tests::program::wait_until;
 
 use super::{ROUND_TRIP, ROUNDS, Run, Side, with_each_side_distant};
 use crate::peers::prelude::*;
@@ -100,7 +99,6 @@ fn assert_pass_together(run: &Run, schedule: Schedule) {
         Library::Kazoo => DoubleBarrierLayout::Kazoo,
     };
     let entering = Checkpoint::default();
-    let entered = Checkpoint::default();
     let leaving = Checkpoint::default();
     let ours = |client: Client| {
         for round in 0..ROUNDS {
@@ -108,7 +106,6 @@ fn assert_pass_together(run: &Run, schedule: Schedule) {
             thread::sleep(schedule.lateness(Side::Ours, round));
             entering.reach(round);
             let inside = block_on(barrier.enter()).unwrap();
-            entered.reach(round);
             assert_eq!(entering.count(round), members, "our member has entered round {round} early");
             thread::sleep(schedule.work(Side::Ours));
             leaving.reach(round);
@@ -122,12 +119,6 @@ fn assert_pass_together(run: &Run, schedule: Schedule) {
             thread::sleep(schedule.lateness(Side::Theirs, round));
             entering.reach(round);
             assert_eq!(peer.request(&format!("double enter {path} {members}")), "entered");
-            entered.reach(round);
-            // Curator can leave early and delete `ready` (apache/curator#416). As the docs of
-            // `DoubleBarrier` say, a member that has not read that node yet would then hang.
-            if library == Library::Curator {
-                wait_until("all members have entered", || entered.count(round) == members);
-            }
             thread::sleep(schedule.work(Side::Theirs));
             leaving.reach(round);
             peer.request(&format!("double leave {path}"));
