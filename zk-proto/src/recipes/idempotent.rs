@@ -479,7 +479,10 @@ impl RetriedCall<'_> {
             sync_then_read(client.sync(self.path).in_session(session), client.get_data(self.path).in_session(session))
         };
         match retry_in_session(client, read).await {
-            Err(error) if error.is_server_code(ErrorCode::NoNode) => Ok(None),
+            // The missing chroot may be the node that this call creates.
+            Err(error) if matches!(error.kind(), ErrorKind::Server(ErrorCode::NoNode) | ErrorKind::NoChroot(_)) => {
+                Ok(None)
+            }
             read => read.map(Some),
         }
     }

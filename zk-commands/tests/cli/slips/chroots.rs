@@ -15,6 +15,9 @@ fn no_command_takes_a_missing_chroot_for_an_empty_tree() {
             ("lock --show /l", exit::ZK_FAILED),
             ("elect /e -- echo ran", exit::ZK_FAILED),
             ("create -e -p /members/me", exit::NO_NODE),
+            ("get /from", exit::NO_NODE),
+            ("ls /", exit::NO_NODE),
+            ("rm -f /from", exit::NO_NODE),
             ("watch /w", exit::NO_NODE),
             ("wait --gone /busy", exit::NO_NODE),
         ] {

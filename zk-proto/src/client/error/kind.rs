@@ -21,13 +21,20 @@ pub enum ErrorKind {
     /// The server answered with an error. Nothing was applied.
     #[error("{}{}", .0, .0.hint())]
     Server(ErrorCode),
-    /// The client's chroot does not exist. Nothing was applied. [`code`](super::Error::code)
-    /// returns [`NoNode`](ErrorCode::NoNode).
+    /// The client's chroot does not exist. Nothing was applied. The error has no
+    /// [`code`](super::Error::code), so that it is not taken for a missing node.
     ///
-    /// A mistyped chroot must not get its own set of locks, so neither a recipe nor `parents`
-    /// creates the chroot of the connect string. They fail with this error instead. So do a
-    /// barrier's `wait` and `is_set`, and the first load of a view, which keeps watching. A plain
-    /// read just finds no node.
+    /// Below a mistyped chroot, every node would be missing. So until the client has found the chroot
+    /// of the connect string, each call that finds no node fails with this error. That includes
+    /// `exists`, except for `/`, and the first load of a view, which keeps watching. The check is
+    /// one `sync` and one read, pipelined ahead of the first call. It is repeated only while the
+    /// chroot is missing.
+    ///
+    /// A mistyped chroot must not get its own set of locks either, so only a call for the path `/`
+    /// creates it.
+    ///
+    /// The client does not check what [`Client::chroot`](crate::Client::chroot) adds. If that node is
+    /// missing, a create directly below it fails with this error, and a read finds no node.
     #[error(
         "the chroot {:?} does not exist: check it for mistakes, or create it once with \
          `ensure_path(&client, \"/\", None)`",

@@ -218,7 +218,6 @@ impl Error {
     pub fn code(&self) -> Option<ErrorCode> {
         match self.kind() {
             ErrorKind::Server(code) => Some(*code),
-            ErrorKind::NoChroot(_) => Some(ErrorCode::NoNode),
             ErrorKind::NotWritable(_) => Some(ErrorCode::NoAuth),
             ErrorKind::Multi(failure) => Some(failure.error),
             _ => None,
@@ -250,6 +249,11 @@ impl Error {
         self
     }
 
+    /// Blames a missing node on the chroot `root`, which is missing too.
+    pub(in crate::client) fn below_missing_chroot(self, root: &Chroot) -> Self {
+        if self.code() == Some(ErrorCode::NoNode) { self.with_kind(ErrorKind::NoChroot(root.clone())) } else { self }
+    }
+
     /// Reports the failed operation of a `multi` as a plain call would.
     #[cfg(feature = "recipes")]
     pub(crate) fn into_single(self) -> Self {
@@ -278,7 +282,7 @@ impl Error {
     }
 
     /// Returns whether the server has refused a single request with `code`. Unlike
-    /// [`code`](Self::code), this matches neither a failed `multi` nor a missing chroot.
+    /// [`code`](Self::code), this does not match a failed `multi`.
     pub(crate) fn is_server_code(&self, code: ErrorCode) -> bool {
         matches!(self.kind(), ErrorKind::Server(own) if *own == code)
     }

@@ -39,8 +39,6 @@ pub(in crate::client) struct RecipeState {
     /// The thread of each [step](super::steps) in progress.
     pub(super) steps: Vec<ThreadId>,
     pub(in crate::client) closures: Closures,
-    /// Whether a recipe has seen that the chroot of the connect string exists.
-    pub(super) is_chroot_found: bool,
     pub(super) refusals: Refusals,
     pub(super) write_limits: WriteLimits,
     pub(super) warnings: Warnings,

@@ -5,9 +5,13 @@ use std::{future::ready, time::Duration};
 use tokio::time::{sleep, timeout};
 use zk_proto::{
     client::{Builder, Client, ErrorKind},
+    code::{ErrorCode, OpCode},
     recipes::*,
+    request::Op,
 };
 use zk_testing::tokio::Cluster;
+
+use crate::support::test_env::{Fault, Lost, TestEnv, run_with};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -58,6 +62,18 @@ async fn read_missing_nodes(client: &Client) -> Errors {
         Group::new(client, "/a").unwrap().members().unwrap().synced(),
         Barrier::new(client, "/a").unwrap().wait(),
         Barrier::new(client, "/a").unwrap().is_set(),
+        Barrier::new(client, "/a").unwrap().remove(),
+        client.exists("/a"),
+        client.exists("/a").watch(),
+        client.multi_read().get_data("/a"),
+        AtomicNumber::new(client, "/a").unwrap().get(),
+        Queue::new(client, "/a").unwrap().try_take(),
+        WorkQueue::new(client, "/work").unwrap().try_take(),
+        Lock::new(client, "/a").unwrap().contenders(),
+        Lock::new(client, "/a").unwrap().participants(),
+        discovery::Discovery::new(client, "/a").unwrap().services(),
+        SharedMap::new(client, "/a", Utf8).unwrap().remove("key"),
+        delete_recursive(client, "/a"),
     ]
 }
 
@@ -164,4 +180,113 @@ async fn a_loaded_view_becomes_empty_if_the_chroot_is_deleted() {
 
     assert_eq!(node.caught_up().await.unwrap().node, NodeState::Absent);
     assert!(tree.caught_up().await.unwrap().get("/a").unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_plain_call_names_the_chroot_and_has_no_code() {
+    let cluster = Cluster::new();
+    let client = connect(&cluster, "/app").await;
+
+    for client in [client.chroot("/added").unwrap(), client.with_small_nodes(100), client.clone()] {
+        let errors = errors![
+            client.get_data("/"),
+            client.get_data("/a").send(),
+            client.get_children("/a"),
+            client.get_acl("/a"),
+            client.get_all_children_number("/a"),
+            client.set_data("/a", b""),
+            client.delete("/a"),
+            client.delete("/a").idempotent(),
+            client.create("/a/b", b""),
+            client.multi().check("/a", None),
+            WriteBatcher::new(&client).write(Op::delete("/a", None)),
+            update(&client, "/a", |_| Change::Delete),
+            NodeCache::new(&client, "/").unwrap().synced(),
+            TreeCache::new(&client, "/").unwrap().synced(),
+        ];
+        assert_all_name_the_chroot(errors, "/app");
+    }
+    assert_eq!(client.get_data("/a").await.unwrap_err().code(), None);
+    assert_eq!(client.exists("/").await, Ok(None));
+    assert_all_succeed(errors![client.sync("/"), client.quorum_sync(), client.get_config()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_create_of_the_root_with_parents_creates_a_chroot_of_several_levels() {
+    let cluster = Cluster::new();
+    let client = connect(&cluster, "/org/team/app").await;
+    let added = client.chroot("/added/deep").unwrap();
+    assert_eq!(client.create("/", b"").await, Err(ErrorKind::Server(ErrorCode::NoNode).into()));
+    let refused = errors![added.create("/", b"").parents(), client.create("/", b"").sequential().parents()];
+    assert_all_name_the_chroot(refused, "/org/team/app");
+    assert_eq!(cluster.children("/").unwrap(), ["zookeeper"]);
+
+    assert_eq!(client.create("/", b"data").parents().await.unwrap().0, "/");
+
+    assert_eq!(client.get_data("/").await.unwrap().0, "data");
+    assert_eq!(client.exists("/a").await, Ok(None));
+    added.create("/", b"").parents().await.unwrap();
+    assert_eq!(cluster.children("/org/team/app/added").unwrap(), ["deep"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_is_pipelined_behind_the_create_of_the_chroot_finds_it() {
+    let cluster = Cluster::new();
+    let client = connect(&cluster, "/app").await;
+
+    let (before, create, after) =
+        (client.exists("/a").send(), client.create("/", b"").send(), client.exists("/a").send());
+
+    assert_all_name_the_chroot(errors![before], "/app");
+    assert!(create.await.is_ok());
+    assert_eq!(after.await, Ok(None));
+}
+
+/// Runs a script whose first client has the chroot `chroot`.
+fn run_below(chroot: &str, script: impl AsyncFnOnce(TestEnv)) {
+    let builder = Builder::new(&format!("server{chroot}")).unwrap();
+    run_with(|_| builder, |env| script(env));
+}
+
+#[test]
+fn a_client_checks_its_chroot_once_and_only_if_it_has_one() {
+    for (chroot, checks) in [("", 0), ("/app", 1)] {
+        run_below(chroot, async |env| {
+            env.other_client.create("/app", b"").await.unwrap();
+            let syncs = env.sent_count(OpCode::Sync);
+
+            for _ in 0..2 {
+                for read in [(); 50].map(|()| env.client.get_data("/a").send()) {
+                    assert_eq!(read.await, Err(ErrorKind::Server(ErrorCode::NoNode).into()));
+                }
+            }
+
+            assert_eq!((env.sent_count(OpCode::Sync) - syncs, env.sent_count(OpCode::Exists)), (checks, checks));
+        });
+    }
+}
+
+#[test]
+fn a_failed_check_does_not_hide_a_missing_chroot() {
+    for fault in [Fault::Refuse(ErrorCode::ThrottledOp), Fault::Disconnect(Lost::RequestAndSession)] {
+        run_below("/app", async |env| {
+            let mut fault = Some(fault);
+            env.set_fault_filter(move |_, request| fault.take_if(|_| request.op == OpCode::Exists));
+
+            assert!(env.client.get_data("/a").await.unwrap_err().is_transient());
+
+            assert_all_name_the_chroot(errors![env.client.get_data("/a")], "/app");
+        });
+    }
+}
+
+#[test]
+fn an_idempotent_create_of_the_chroot_survives_a_lost_request() {
+    run_below("/team/app", async |env| {
+        env.disconnect_at_next(OpCode::Create2, Lost::Request);
+
+        env.client.create("/", b"data").parents().idempotent().await.unwrap();
+
+        assert_eq!(env.data("/team/app").unwrap(), "data");
+    });
 }

@@ -2,7 +2,7 @@
 
 use zk_proto::{
     client::ErrorKind,
-    code::{AddWatchMode::Persistent, CreateMode, ErrorCode},
+    code::{AddWatchMode::Persistent, CreateMode},
     path::CONFIG_NODE,
     request::{Create2, OpResult, ReadResult},
     session::WatchedEventKind::{NodeChildrenChanged, NodeCreated, NodeDataChanged, NodeDeleted},
@@ -59,7 +59,7 @@ pub async fn a_missing_chroot_can_only_be_created_from_above(context: TestContex
     let client = context.client().await;
     let app = client.chroot("/app").unwrap();
 
-    assert_eq!(error_code(app.create("/node", b"").await), ErrorCode::NoNode);
+    assert_eq!(app.create("/node", b"").await, Err(ErrorKind::NoChroot(app.root().clone()).into()));
     assert_eq!(app.exists("/").await.unwrap(), None);
     app.create("/", b"root").await.unwrap();
 

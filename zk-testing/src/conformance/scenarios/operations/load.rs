@@ -258,7 +258,10 @@ pub async fn requests_are_counted_by_operation_and_outcome(context: TestContext)
 
     let metrics = client.metrics();
 
-    assert_eq!(metrics.operations.len(), 2, "{metrics:?}");
+    assert_eq!(metrics.operations.len(), 4, "{metrics:?}");
+    // The client checks its chroot once.
+    assert_eq!(outcomes(&client, OpCode::Sync), Outcomes { ok: 1, ..Outcomes::default() });
+    assert_eq!(outcomes(&client, OpCode::Exists), Outcomes { ok: 1, ..Outcomes::default() });
     assert_eq!(outcomes(&client, OpCode::Create2), Outcomes { ok: 1, ..Outcomes::default() });
     assert_eq!(outcomes(&client, OpCode::GetData), Outcomes { ok: 9, errors: 1, ..Outcomes::default() });
     let latency = operation_metrics(&metrics, OpCode::GetData).latency;
