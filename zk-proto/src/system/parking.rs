@@ -9,6 +9,7 @@ use core::{
     time::Duration,
 };
 use std::{
+    io,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
     task::Wake,
@@ -21,17 +22,15 @@ use std::{
 pub(crate) struct Parker(Option<Arc<Turns>>);
 
 /// Runs `work` in a new thread.
-///
-/// # Panics
-///
-/// If the system cannot start a thread, as `thread::spawn` does.
-pub(crate) fn spawn(work: impl FnOnce(Parker) + Send + 'static) {
-    start(move || work(Parker(None)));
+pub(crate) fn spawn(work: impl FnOnce(Parker) + Send + 'static) -> io::Result<()> {
+    start(move || work(Parker(None)))
 }
 
 /// As [`spawn`], but the thread runs only while the returned future is being polled. Dropping that
 /// future unwinds the thread.
-pub(crate) fn spawn_in_turns(work: impl FnOnce(Parker) + Send + 'static) -> impl Future<Output = ()> + Send {
+pub(crate) fn spawn_in_turns(
+    work: impl FnOnce(Parker) + Send + 'static,
+) -> io::Result<impl Future<Output = ()> + Send> {
     let turns = Arc::new(Turns::default());
     let own = turns.clone();
     start(move || {
@@ -40,13 +39,13 @@ pub(crate) fn spawn_in_turns(work: impl FnOnce(Parker) + Send + 'static) -> impl
             work(Parker(Some(own.clone())));
         }));
         own.finish();
-    });
+    })?;
     let task = TaskSide(turns);
-    poll_fn(move |cx| task.poll(cx))
+    Ok(poll_fn(move |cx| task.poll(cx)))
 }
 
-fn start(work: impl FnOnce() + Send + 'static) {
-    super::spawn("zk-work", work).expect("the system can start a thread");
+fn start(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
+    super::spawn("zk-work", work)
 }
 
 impl Parker {

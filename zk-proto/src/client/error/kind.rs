@@ -325,6 +325,11 @@ pub enum ErrorKind {
     #[cfg(feature = "recipes")]
     #[error("the service has no available instance")]
     NoInstance,
+    /// The system could not start the thread of `lead_blocking`, for this reason. The work has not
+    /// run.
+    #[cfg(feature = "recipes")]
+    #[error("the system cannot start a thread: {0}")]
+    NoThread(Box<str>),
     /// A persistent watch may have missed events. Read the watched nodes again. The watch itself
     /// continues.
     #[error("events may have been missed: read the nodes again; the watch continues")]

@@ -130,6 +130,7 @@ impl Error {
             | ErrorKind::TooManyLeases { .. }
             | ErrorKind::OtherMaximum { .. }
             | ErrorKind::NotLoaded
+            | ErrorKind::NoThread(_)
             | ErrorKind::NoInstance => true,
         }
     }
@@ -198,6 +199,7 @@ impl Error {
             | ErrorKind::GaveUp
             | ErrorKind::QueueFull
             | ErrorKind::NotLoaded
+            | ErrorKind::NoThread(_)
             | ErrorKind::NoInstance => true,
             #[cfg(feature = "recipes")]
             ErrorKind::OpenNode(_)

@@ -4,7 +4,7 @@
 //! the closures to stop. The client works as before meanwhile, so they can store their progress.
 
 use core::fmt;
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use crate::{
     client::{
@@ -96,10 +96,10 @@ impl Client {
         shared.lock().recipes.closures.lost -= 1;
     }
 
-    pub(crate) fn spawn_thread(&self, work: impl FnOnce(Parker) + Send + 'static) {
+    pub(crate) fn spawn_thread(&self, work: impl FnOnce(Parker) + Send + 'static) -> io::Result<()> {
         let turn_spawner = self.session_ref.shared.lock().recipes.closures.turn_spawner.clone();
         match turn_spawner {
-            Some(spawn_task) => spawn_task(Box::pin(parking::spawn_in_turns(work))),
+            Some(spawn_task) => parking::spawn_in_turns(work).map(|turns| spawn_task(Box::pin(turns))),
             None => parking::spawn(work),
         }
     }

@@ -9,6 +9,7 @@
 
 use core::{fmt, time::Duration};
 use std::{
+    io,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{Arc, Mutex, PoisonError},
 };
@@ -101,50 +102,51 @@ pub(crate) struct BlockingWork<H> {
 }
 
 impl<H: Holding> BlockingWork<H> {
-    /// Runs `work`, unless it would have to stop at once.
+    /// Runs `work`, unless it would have to stop at once. Fails if no thread can be started.
     pub(crate) async fn run<T: Send + 'static>(
         self,
         client: &Client,
         work: impl FnOnce(&Hold) -> T + Send + 'static,
-    ) -> Result<T, H::Loss> {
+    ) -> io::Result<Result<T, H::Loss>> {
         let output = Arc::new(Mutex::new(None));
         let slot = output.clone();
         let work = move |hold: &Hold| {
             let result = catch_unwind(AssertUnwindSafe(|| work(hold)));
             *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
         };
-        let loss = self.run_to_end(client, Mutex::new(Box::new(work))).await;
+        let loss = self.run_to_end(client, Mutex::new(Box::new(work))).await?;
         let result = output.lock().unwrap_or_else(PoisonError::into_inner).take();
         match (result, loss) {
             (Some(Err(panic)), _) => resume_unwind(panic),
-            (_, Some(loss)) => Err(loss),
-            (result, None) => Ok(result.and_then(Result::ok).expect("the closure has returned")),
+            (_, Some(loss)) => Ok(Err(loss)),
+            (result, None) => Ok(Ok(result.and_then(Result::ok).expect("the closure has returned"))),
         }
     }
 
     /// Returns `None` if `work` has returned before it had to stop. Not generic over the closure,
     /// so that programs do not compile it for each one.
-    async fn run_to_end(self, client: &Client, work: BoxedWork) -> Option<H::Loss> {
+    async fn run_to_end(self, client: &Client, work: BoxedWork) -> io::Result<Option<H::Loss>> {
         let Self { holding, nodes, fence_checks } = self;
-        let Some(running) = client.begin_closure() else { return Some(H::CLOSING) };
+        let Some(running) = client.begin_closure() else { return Ok(Some(H::CLOSING)) };
         let control =
             Arc::new(Control { client: client.clone(), holding, progress: Observable::new(Progress::Running) });
         if let Some(loss) = control.check() {
-            return Some(loss);
+            return Ok(Some(loss));
         }
         let _cancel = CancelOnDrop(&control.progress);
         let (readers, progress) = (nodes.iter().map(RetainedNode::reader).collect(), control.progress.clone());
         client.spawn(|client| fail_close_at_loss(client, readers, progress));
         let mut thread = ThreadGuard { control: control.clone(), _nodes: nodes, running };
+        // A failure drops `thread`, as if the closure had returned.
         client.spawn_thread(move |parker| {
             let work = work.into_inner().unwrap_or_else(PoisonError::into_inner);
             thread.running.enter();
             let stop = thread.control.clone();
             work(&Hold { client: thread.control.client.clone(), stop, fence_checks, parker });
             drop(thread);
-        });
+        })?;
         control.wait_until_over().await;
-        control.progress.get().loss()
+        Ok(control.progress.get().loss())
     }
 }
 
@@ -299,6 +301,7 @@ pub(crate) async fn run_blocking<T: Send + 'static>(
     let readers = Vec::from_iter(guards.iter().map(|guard| guard.status_reader()));
     let nodes = readers.iter().map(StatusReader::retain_node).collect();
     let result = BlockingWork { holding: Guards(readers), nodes, fence_checks }.run(client, work).await;
+    let Ok(result) = result else { return Err(Loss::NoThread) };
     if matches!(result, Err(Loss::Presumed)) {
         // As after `run`. The nodes stay until the closure has returned.
         guards.iter().for_each(|guard| guard.abandon());

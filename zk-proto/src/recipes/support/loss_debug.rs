@@ -22,6 +22,7 @@ impl Loss {
             Self::Presumed => "Presumed",
             Self::SessionOver => "SessionOver",
             Self::Removed => "Removed",
+            Self::NoThread => "NoThread",
         })
     }
 }
@@ -40,7 +41,8 @@ impl LeadershipLoss {
 
 impl Debug for Loss {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        write!(f, "{:?}: the lock, lease or claim is lost: {self}", self.variant())
+        let what = if *self == Self::NoThread { "the work has not run" } else { "the lock, lease or claim is lost" };
+        write!(f, "{:?}: {what}: {self}", self.variant())
     }
 }
 

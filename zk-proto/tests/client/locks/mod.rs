@@ -34,6 +34,8 @@ mod lock_paths;
 #[cfg(feature = "test-hooks")]
 mod lost_guards;
 mod moved_sessions;
+#[cfg(all(feature = "test-hooks", target_os = "linux", target_pointer_width = "64"))]
+mod no_thread;
 mod node_prefix;
 mod not_acquired;
 mod outages;
