@@ -123,6 +123,16 @@ fn unreachable_servers_exit_with_6_and_are_named_with_the_cause() {
 }
 
 #[test]
+fn a_standalone_server_among_several_exits_with_6() {
+    if skip::without_server() {
+        return;
+    }
+    let port = zk_testing::ensemble::shared().port();
+    let zk = Zk::on(format!("127.0.0.1:{port},localhost:{port}"));
+    zk.times_out("ls /", exit::CONNECTION, &["the server is standalone", "list it alone"]);
+}
+
+#[test]
 fn a_silent_server_exits_with_6() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let zk = Zk::on(silent.local_addr().unwrap().to_string());

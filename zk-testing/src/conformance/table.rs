@@ -127,7 +127,7 @@ define_scenarios! {
         large_data_goes_through_tls_in_pieces_of_any_size needs [OptInOnRealServers],
         a_reply_above_the_limit_fails_its_request_alone_behind_tls needs [OptInOnRealServers],
         plain_text_and_tls_are_told_apart_by_clear_errors needs [OptInOnRealServers],
-        a_client_with_tls_uses_plain_text_for_servers_listed_without_it needs [OptInOnRealServers],
+        a_client_with_tls_uses_plain_text_for_servers_listed_without_it needs [OptInOnRealServers, ListedWithOthers],
         an_endless_tls_handshake_is_given_up,
     }
     reconnect: Adapter {
@@ -163,7 +163,7 @@ define_scenarios! {
         a_failure_to_connect_names_each_server_and_its_cause,
         a_lazy_client_takes_requests_before_there_is_a_server needs [OptInOnRealServers],
         a_request_is_made_from_any_thread_and_runtime,
-        servers_that_refuse_or_stay_silent_are_left_for_the_next needs [Linux],
+        servers_that_refuse_or_stay_silent_are_left_for_the_next needs [Linux, ListedWithOthers],
         connecting_to_silent_servers_ends_at_its_timeout needs [Linux],
         a_server_may_be_named_by_its_ipv6_address,
         a_name_is_looked_up,

@@ -152,7 +152,7 @@ fn a_server_that_is_down_is_reported_with_the_reason() {
 }
 
 #[test]
-fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
+fn unrelated_servers_are_told_apart_from_two_names_of_one_server() {
     if skip::without_server() {
         return;
     }
@@ -170,9 +170,11 @@ fn unrelated_servers_are_a_problem_but_two_names_of_one_server_are_not() {
         }
     }
     // With two entries in the connect string, not even `single-server` is reported.
-    for port in [one.port(), real.port()] {
-        assert_eq!(Report::run(&Zk::on(format!("127.0.0.1:{port},localhost:{port}")), "").finding_names(), NO_FINDINGS);
-    }
+    let by_two_names = |port: u16| Report::run(&Zk::on(format!("127.0.0.1:{port},localhost:{port}")), "");
+    assert_eq!(by_two_names(one.port()).finding_names(), NO_FINDINGS);
+    // Clients refuse a real standalone server there. Other tests write to the shared one.
+    let idle = zk_testing::ensemble::Server::start().unwrap();
+    assert_eq!(by_two_names(idle.port()).finding_names(), ["standalone-in-list"; 2]);
 }
 
 #[test]

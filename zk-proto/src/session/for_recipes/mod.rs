@@ -26,11 +26,9 @@ impl<T, W: Clone> Session<T, W> {
         self.watches.hash_key
     }
 
-    /// Returns whether the session is connected to a server that may be ClickHouse Keeper. That
-    /// includes a Keeper without feature flags, which shows only in the lack of recursive watches.
+    /// Returns whether the session is connected to a server that may be ClickHouse Keeper.
     pub(crate) fn may_be_on_keeper(&self) -> bool {
-        let Phase::Ready(ready) = &self.phase else { return false };
-        ready.may_be_keeper() || ready.unsupported.has_recursive_watches()
+        matches!(&self.phase, Phase::Ready(ready) if ready.is_keeper_like)
     }
 
     /// Returns `(max_request_bytes, id_bytes)`. `id_bytes` estimates how much an ACL grows when the

@@ -95,13 +95,13 @@ fn another_server_becomes_leader_and_begins_an_epoch() {
     harness.advance(ELECTION_AND_JOIN);
 
     assert_ne!(harness.ensemble.leader(), Some(old));
-    // The epoch is the upper half of a zxid.
-    assert_eq!(harness.ensemble.zxid().0, 1 << 32);
+    // The epoch is the upper half of a zxid. An ensemble begins with epoch 1.
+    assert_eq!(harness.ensemble.zxid().0, 2 << 32);
     let client = harness.connect(follower);
     let reply = harness.call(client, OpCode::SetData, &set("/a", "x"));
     assert_eq!(reply.header.err, ErrorCode::Ok);
     // The new session took the epoch's first zxid, and this write its second.
-    assert_eq!(reply.header.zxid.0, (1 << 32) + 2);
+    assert_eq!(reply.header.zxid.0, (2 << 32) + 2);
 }
 
 #[test]
@@ -264,7 +264,7 @@ fn a_leader_that_rejoins_in_time_stays_leader() {
 
     assert_eq!(harness.ensemble.leader(), Some(leader));
     // No new epoch has begun.
-    assert_eq!(harness.ensemble.zxid().0 >> 32, 0);
+    assert_eq!(harness.ensemble.zxid().0 >> 32, 1);
     assert!(harness.committed_data("/a").is_some() && !harness.is_closed(client));
 }
 
