@@ -53,6 +53,10 @@ impl ClientState {
     pub(super) fn handle_guard_timeout(&mut self) {}
 }
 
+impl super::state::shared::Shared {
+    pub(super) fn probe_waiters(&self, _: u32) {}
+}
+
 impl super::Client {
     pub(super) fn leaves_work_running(&self) -> impl Future<Output = bool> + Send + use<> {
         core::future::ready(false)

@@ -21,11 +21,11 @@ use std::{
 };
 
 use super::ClockedDriver;
-use crate::{client::state::shared::Shared, session::End, system};
-
-/// A stall ends after at most two intervals: a quarter of the session timeout. Guards are confirmed
-/// eight times per timeout, and last for at least half of it.
-const PROBES_PER_TIMEOUT: u32 = 8;
+use crate::{
+    client::state::{shared::Shared, standby::PROBES_PER_TIMEOUT},
+    session::End,
+    system,
+};
 
 /// Timers cannot keep much shorter intervals.
 const MIN_INTERVAL_MS: u32 = 10;
@@ -229,6 +229,7 @@ impl<H: Host> Slot<H> {
         let mut probes_since_takeover: u32 = 0;
         loop {
             let Some(interval) = self.wait_for_next_probe().await else { continue };
+            let was_on_standby = probes_since_takeover > 0;
             probes_since_takeover = match self.side() {
                 Side::Standby => probes_since_takeover.saturating_add(1),
                 Side::Home => 0,
@@ -240,6 +241,9 @@ impl<H: Host> Slot<H> {
             // This also wakes an idle worker, which then serves the runtime's sockets and timers in
             // place of a blocked one (tokio-rs/tokio#4730).
             self.wake(Side::Home);
+            if was_on_standby || probes_since_takeover > 0 {
+                self.client.probe_waiters(probes_since_takeover);
+            }
             // Without the standby, the session would have expired by now.
             if probes_since_takeover >= PROBES_PER_TIMEOUT {
                 self.host.warnings().warn(&self.client, self.host.uptime(), interval * probes_since_takeover);

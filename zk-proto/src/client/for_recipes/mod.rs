@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`validity`] | whether a guard is valid, and the priority of its reads |
 //! | [`steps`] | whether the work of a guard is running, so that closing must wait |
+//! | [`waiters`] | whether the program hangs, so that its contenders must leave |
 //! | [`receipts`] | transactions that prove that they were applied |
 //! | [`late_writes`] | whether a lost write can still be applied |
 //! | [`node_ledger`] | which ephemeral nodes are in use, and which are orphans |
@@ -30,6 +31,7 @@ mod refusals;
 mod shared_values;
 mod steps;
 mod validity;
+mod waiters;
 mod warnings;
 mod window_share;
 mod write_limits;
@@ -42,5 +44,6 @@ pub(crate) use origin::Origin;
 pub(super) use recipe_state::RecipeState;
 pub(crate) use refusals::UndeletedNode;
 pub(crate) use validity::Validity;
+pub(crate) use waiters::{UnansweredProbes, Waiter};
 pub(crate) use warnings::{Skip, SkipRate};
 pub(crate) use window_share::WindowShare;

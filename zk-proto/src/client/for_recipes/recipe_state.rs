@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
     NodeLedger, closures::Closures, counts::RecipeCounts, refusals::Refusals, shared_values::SharedValues,
-    validity::Lapses, warnings::Warnings, write_limits::WriteLimits,
+    validity::Lapses, waiters::Waiters, warnings::Warnings, write_limits::WriteLimits,
 };
 use crate::{
     SessionId, Zxid,
@@ -39,6 +39,7 @@ pub(in crate::client) struct RecipeState {
     /// The thread of each [step](super::steps) in progress.
     pub(super) steps: Vec<ThreadId>,
     pub(in crate::client) closures: Closures,
+    pub(super) waiters: Waiters,
     /// Whether a recipe has seen that the chroot of the connect string exists.
     pub(super) is_chroot_found: bool,
     pub(super) refusals: Refusals,

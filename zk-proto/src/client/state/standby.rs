@@ -10,6 +10,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::shared::Shared;
 use crate::{metrics::Metrics, system::log_or_skip};
 
+/// A stall ends after at most two intervals: a quarter of the session timeout. Guards are confirmed
+/// eight times per timeout, and last for at least half of it.
+pub(crate) const PROBES_PER_TIMEOUT: u32 = 8;
+
 /// Later events are skipped, because the program may hang for good.
 #[cfg(feature = "tracing")]
 const MAX_HELD_EVENTS: usize = 1000;
