@@ -73,7 +73,7 @@ where
     fn start(&self, driver: Driver) {
         let (driver, io) = AsyncStdIo::for_driver(driver);
         let io = ConnectorIo::new(io, self.0.clone());
-        standby::start(driver, |driver| drive(driver, io));
+        standby::start(driver, |driver| drive(driver, io)).map(async_std::task::spawn);
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

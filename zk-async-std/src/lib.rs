@@ -157,8 +157,7 @@
 //! async-std drives its sockets and timers on a separate thread, which wakes the waiting tasks. So
 //! a client works under any executor. [`connect`] runs the driver on async-std's workers, where the
 //! tasks of another executor cannot block it. A smol program that wants no such workers can spawn
-//! the future of [`drive`] itself. That driver has no [standby](AsyncStd), so no task may block its
-//! executor:
+//! the future of [`drive`] itself. That driver has a [standby](AsyncStd) too:
 //!
 //! ```
 //! use zk_async_std::{AsyncStd, Client, Driver, Error, Runtime, drive};
@@ -276,11 +275,17 @@ pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
 /// Drives a client on async-std's sockets and timers. Use this to choose where the driver runs,
 /// such as in your own task or on another executor. Returns how the session ended.
 ///
-/// Such a driver has no [standby](AsyncStd): if its task does not run for a session timeout, the
-/// session expires.
+/// From the first poll on, a [standby](AsyncStd) runs the driver whenever this future is not polled
+/// in time. Dropping the future ends the client. For a driver without a standby, call
+/// [`embedding::drive`] with an [`AsyncStdIo`].
 pub fn drive(driver: Driver) -> impl Future<Output = End> + Send {
     let (driver, io) = AsyncStdIo::for_driver(driver);
-    zk_proto::client::drive(driver, io)
+    async move {
+        let Some(at_home) = standby::start(driver, move |driver| zk_proto::client::drive(driver, io)) else {
+            return End::Closed;
+        };
+        zk_proto::internal::standby::with_stable_waker(at_home).await
+    }
 }
 
 /// Starts the driver on async-std's runtime, which starts with the first task and can be used from
@@ -303,7 +308,8 @@ impl Runtime for AsyncStd {
 
     fn start(&self, driver: Driver) {
         let (driver, io) = AsyncStdIo::for_driver(driver);
-        standby::start(driver, move |driver| zk_proto::internal::drive_with_read_pause(driver, io, io::next_tick));
+        standby::start(driver, move |driver| zk_proto::internal::drive_with_read_pause(driver, io, io::next_tick))
+            .map(async_std::task::spawn);
     }
 
     fn start_in_own_thread(&self, driver: Driver) {

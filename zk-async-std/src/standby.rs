@@ -18,19 +18,17 @@ use zk_proto::{
 
 use crate::End;
 
-/// Starts the future that `drive` returns on async-std's workers, with a standby.
-pub(crate) fn start<F>(driver: ClockedDriver, drive: impl FnOnce(ClockedDriver) -> F + 'static)
+/// Gives the future that `drive` makes a standby. Returns the task for the program's executor, or
+/// `None` if the standby cannot start. The client has then ended with that error.
+pub(crate) fn start<F, D>(driver: ClockedDriver, drive: D) -> Option<impl Future<Output = End> + Send + use<F, D>>
 where
+    D: FnOnce(ClockedDriver) -> F + 'static,
     F: Future<Output = End> + Send + 'static,
 {
     static THREAD: PerProcess<Thread> = PerProcess::new();
-    let thread = match THREAD.get_or_start(process::id(), Thread::start) {
-        Ok(thread) => thread,
-        Err(error) => return driver.failure_reporter()(error),
-    };
+    let thread = THREAD.get_or_start(process::id(), Thread::start).map_err(driver.failure_reporter()).ok()?;
     let host = Host { place: Place::default(), started: thread.started, warnings: thread.warnings.clone() };
     let (at_home, on_standby) = standby::tasks(driver, host, drive);
-    task::spawn(at_home);
     // Only this task keeps the thread, so that it ends even while the program's runtime is blocked.
     thread
         .executor
@@ -40,6 +38,7 @@ where
             drop(thread);
         })
         .detach();
+    Some(at_home)
 }
 
 struct Host {

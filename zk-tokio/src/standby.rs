@@ -21,27 +21,30 @@ use crate::{
     task_io::{Runtimes, TaskIo},
 };
 
-/// Starts the future that `drive` returns on the current runtime, with a standby.
-pub(crate) fn start<F>(driver: ClockedDriver, io: TokioIo, drive: impl FnOnce(ClockedDriver, TaskIo) -> F + 'static)
+/// Gives the future that `drive` makes a standby. Returns the task for the current runtime, or `None`
+/// if the standby cannot start. The client has then ended with that error.
+pub(crate) fn start<F, D>(
+    driver: ClockedDriver,
+    io: TokioIo,
+    drive: D,
+) -> Option<impl Future<Output = End> + Send + use<F, D>>
 where
+    D: FnOnce(ClockedDriver, TaskIo) -> F + 'static,
     F: Future<Output = End> + Send + 'static,
 {
     static THREAD: PerProcess<Thread> = PerProcess::new();
     let home = Handle::current();
-    let thread = match THREAD.get_or_start(process::id(), Thread::start) {
-        Ok(thread) => thread,
-        Err(error) => return driver.failure_reporter()(error),
-    };
+    let thread = THREAD.get_or_start(process::id(), Thread::start).map_err(driver.failure_reporter()).ok()?;
     let runtimes = Arc::new(Runtimes::new(home, thread.runtime.clone()));
     let io = TaskIo::on(io, runtimes.clone());
     let host = Host { runtimes, started: thread.started, warnings: thread.warnings.clone() };
     let (at_home, on_standby) = standby::tasks(driver, host, |driver| drive(driver, io));
-    tokio::spawn(at_home);
     // Only this task keeps the thread, so that it ends even while the program's runtime is blocked.
     thread.runtime.clone().spawn(async move {
         on_standby.await;
         drop(thread);
     });
+    Some(at_home)
 }
 
 struct Host {

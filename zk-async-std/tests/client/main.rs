@@ -41,14 +41,17 @@ fn a_client_keeps_its_session_and_lock_while_all_workers_are_blocked() {
         let default = builder().connect().await.unwrap();
         let through_connector = builder().with_runtime(connector).connect().await.unwrap();
         let dedicated = builder().dedicated_thread().connect().await.unwrap();
+        let (driven, driver) = builder().build([2; 32]);
+        spawn(zk_async_std::drive(driver));
         let mut holders = Vec::new();
-        for (number, client) in [&default, &through_connector, &dedicated].into_iter().enumerate() {
+        for (number, client) in [&default, &through_connector, &dedicated, &driven].into_iter().enumerate() {
             let guard = Lock::new(client, &format!("/lock-{number}")).unwrap().acquire().await.unwrap();
             holders.push((client, client.session(), guard));
         }
-        // A driver that the program runs itself has no standby.
+        // The core's `drive` has no standby.
         let (without_standby, driver) = builder().on_expiry(OnExpiry::End).build([1; 32]);
-        spawn(zk_async_std::drive(driver));
+        let io = zk_async_std::AsyncStdIo::new();
+        spawn(zk_async_std::embedding::drive(driver.with_clock(move || zk_async_std::embedding::Io::now(&io)), io));
         without_standby.connected().await.unwrap();
 
         // Blocks every worker thread of async-std for twice the session timeout. There are far more

@@ -49,20 +49,14 @@ fn the_client_reconnects_on_smols_executor() {
 }
 
 #[test]
-fn no_request_is_sent_while_smols_executor_is_not_running() {
+fn the_standby_sends_requests_while_smols_executor_is_not_running() {
     let executor = Arc::new(Executor::new());
     let (server, client) = smol::block_on(executor.run(connect(&executor)));
-    let creating = client.create("/a", b"").send();
 
-    // A client with a driver on async-std continues, on other threads.
-    smol::block_on(async {
-        let other = zk_async_std::connect(&server.connect_string()).await.unwrap();
-        other.create("/b", b"").await.unwrap();
-    });
-    assert!(server.get("/b").is_some() && server.get("/a").is_none());
+    smol::block_on(client.create("/a", b"").send()).unwrap();
 
-    assert!(smol::block_on(executor.run(creating)).is_ok());
     assert!(server.get("/a").is_some());
+    assert!(client.metrics().on_standby);
 }
 
 #[test]

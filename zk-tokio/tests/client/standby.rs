@@ -9,7 +9,7 @@ use std::{
 
 use tokio::{net::TcpStream, time::timeout};
 use zk_testing::TestServer;
-use zk_tokio::{Builder, Connector};
+use zk_tokio::{Builder, Connector, End, OnExpiry};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
@@ -80,6 +80,37 @@ async fn a_connector_has_a_standby_and_follows_a_clock_that_is_paused_later() {
     tokio::time::pause();
 
     timeout(Duration::from_millis(200), client.sleep(Duration::from_millis(100))).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn drive_returns_the_end_that_the_standby_has_seen() {
+    let server = TestServer::start().unwrap();
+    let (client, driver) = builder(&server).on_expiry(OnExpiry::End).build([1; 32]);
+    let driving = tokio::spawn(zk_tokio::drive(driver));
+    client.connected().await.unwrap();
+
+    block_until(|| client.metrics().on_standby);
+    server.expire_sessions();
+    block_until(|| client.metrics().expired == 1);
+
+    assert_eq!(timeout(LIMIT, driving).await.unwrap().unwrap(), End::Expired);
+}
+
+#[tokio::test]
+async fn drive_can_move_to_another_task() {
+    let server = TestServer::start().unwrap();
+    let (client, driver) = builder(&server).build([1; 32]);
+    let mut driving = Box::pin(zk_tokio::drive(driver));
+    tokio::select! {
+        end = &mut driving => panic!("{end}"),
+        connected = client.connected() => connected.unwrap(),
+    }
+
+    let driving = tokio::spawn(driving);
+
+    timeout(LIMIT, client.exists("/")).await.unwrap().unwrap();
+    drop(client);
+    assert_eq!(timeout(LIMIT, driving).await.unwrap().unwrap(), End::Closed);
 }
 
 #[cfg(target_os = "linux")]

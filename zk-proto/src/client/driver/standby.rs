@@ -18,6 +18,7 @@ use core::{
 use std::{
     io,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    task::Wake,
 };
 
 use super::ClockedDriver;
@@ -89,12 +90,15 @@ impl Place {
 }
 
 /// Returns the two tasks that share the future that `drive` makes: the one for the program's
-/// runtime, and the one for the standby's thread. Dropping either ends the driver.
+/// runtime, and the one for the standby's thread. Dropping either ends the driver. The first returns
+/// how the session has ended.
+///
+/// Each must be a task of its own, or run inside [`with_stable_waker`].
 pub fn tasks<H: Host, F, D: FnOnce(ClockedDriver) -> F>(
     driver: ClockedDriver,
     host: H,
     drive: D,
-) -> (impl Future<Output = ()> + Send + use<H, F, D>, impl Future<Output = ()> + Send + use<H, F, D>)
+) -> (impl Future<Output = End> + Send + use<H, F, D>, impl Future<Output = ()> + Send + use<H, F, D>)
 where
     F: Future<Output = End> + Send + 'static,
 {
@@ -108,11 +112,33 @@ where
         is_probed: AtomicBool::new(false),
         has_returned: AtomicBool::new(false),
         has_ended: AtomicBool::new(false),
+        end: OnceLock::new(),
         wakers: Default::default(),
     });
     let at_home = Task { slot: slot.clone(), side: Side::Home };
     let on_standby = Task { slot, side: Side::Standby };
     (at_home.run_at_home(), on_standby.stand_by())
+}
+
+/// Polls `future` with one waker, even if the program moves it from one task to another.
+pub async fn with_stable_waker<F: Future>(future: F) -> F::Output {
+    let current = Arc::new(CurrentWaker(Mutex::new(Waker::noop().clone())));
+    let waker = Waker::from(current.clone());
+    let mut future = pin!(future);
+    poll_fn(|cx| {
+        lock(&current.0).clone_from(cx.waker());
+        future.as_mut().poll(&mut Context::from_waker(&waker))
+    })
+    .await
+}
+
+struct CurrentWaker(Mutex<Waker>);
+
+impl Wake for CurrentWaker {
+    fn wake(self: Arc<Self>) {
+        let waker = lock(&self.0).clone();
+        waker.wake();
+    }
 }
 
 /// Ends the driver and the other task when it is dropped, as with the program's runtime.
@@ -122,7 +148,7 @@ struct Task<H: Host> {
 }
 
 impl<H: Host> Task<H> {
-    async fn run_at_home(self) {
+    async fn run_at_home(self) -> End {
         let slot = &*self.slot;
         let mut answers = pin!(slot.answer_probes());
         poll_fn(|cx| {
@@ -137,6 +163,8 @@ impl<H: Host> Task<H> {
             slot.poll_driver(Side::Home, cx)
         })
         .await;
+        // A driver that has panicked on the standby has ended its clients as `Closed`.
+        slot.end.get().copied().unwrap_or(End::Closed)
     }
 
     async fn stand_by(self) {
@@ -156,7 +184,7 @@ impl<H: Host> Task<H> {
         .await;
     }
 
-    /// Each future is a task of its own, so its waker does not change.
+    /// The waker of a task does not change.
     fn register(&self, cx: &Context<'_>) {
         self.slot.wakers[self.side as usize].get_or_init(|| cx.waker().clone());
     }
@@ -176,9 +204,11 @@ impl<H: Host> Drop for Task<H> {
     }
 }
 
+type DriverFuture = Pin<Box<dyn Future<Output = End> + Send>>;
+
 struct Slot<H> {
     /// Locked during a poll, and to change the [`Place`].
-    future: Mutex<Option<Pin<Box<dyn Future<Output = End> + Send>>>>,
+    future: Mutex<Option<DriverFuture>>,
     /// Follows the session timeout, which is behind the client's lock. An idle standby must not
     /// wait for that lock, because a SASL mechanism can block under it.
     interval_ms: AtomicU32,
@@ -189,6 +219,8 @@ struct Slot<H> {
     /// Whether the task at home has yet to log the events of a takeover.
     has_returned: AtomicBool,
     has_ended: AtomicBool,
+    /// What the driver has returned, on either side.
+    end: OnceLock<End>,
     /// The task of each [`Side`]. Whatever changes a field wakes the task that waits for it.
     wakers: [OnceLock<Waker>; 2],
 }
@@ -199,7 +231,8 @@ impl<H: Host> Slot<H> {
         if self.side() == side {
             let mut future = lock(&self.future);
             // The other side may have taken the driver just now.
-            if self.side() == side && future.as_mut().is_none_or(|future| future.as_mut().poll(cx).is_ready()) {
+            let is_done = |future: &mut DriverFuture| future.as_mut().poll(cx).map(|end| self.end.set(end)).is_ready();
+            if self.side() == side && future.as_mut().is_none_or(is_done) {
                 *future = None;
                 return Poll::Ready(());
             }
