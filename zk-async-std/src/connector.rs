@@ -79,6 +79,7 @@ where
     fn start_in_own_thread(&self, driver: Driver) {
         let connect = self.0.clone();
         OwnThread::start(driver, move |driver| {
+            driver.set_log_thread(&crate::LOG_THREAD);
             let (driver, io) = AsyncStdIo::for_driver(driver);
             // The `OwnThread` wrapper tells the driver that it need not yield to callers.
             _ = async_std::task::block_on(drive(driver, OwnThread(ConnectorIo::new(io, connect))))

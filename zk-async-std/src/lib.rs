@@ -272,6 +272,9 @@ pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
     builder_from_settings(&settings::Settings::from_env()?)
 }
 
+/// Calls the `tracing` subscriber for all clients.
+static LOG_THREAD: zk_proto::internal::LogThread = zk_proto::internal::LogThread::new(std::process::id);
+
 /// Drives a client on async-std's sockets and timers. Use this to choose where the driver runs,
 /// such as in your own task or on another executor. Returns how the session ended.
 ///
@@ -321,6 +324,7 @@ impl DedicatedThread for AsyncStd {
     /// Drives the client on the calling thread. That thread or async-std's IO thread polls the
     /// sockets and timers. Neither runs the program's tasks, so those cannot delay the client.
     fn drive_here(driver: Driver) {
+        driver.set_log_thread(&LOG_THREAD);
         let (driver, io) = AsyncStdIo::for_driver(driver);
         // Wrapping the IO in `OwnThread` tells the driver that no caller shares its thread, so it
         // need not yield.

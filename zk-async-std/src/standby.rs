@@ -27,6 +27,7 @@ where
 {
     static THREAD: PerProcess<Thread> = PerProcess::new();
     let thread = THREAD.get_or_start(process::id(), Thread::start).map_err(driver.failure_reporter()).ok()?;
+    driver.set_log_thread(&crate::LOG_THREAD);
     let host = Host { place: Place::default(), started: thread.started, warnings: thread.warnings.clone() };
     let (at_home, on_standby) = standby::tasks(driver, host, drive);
     // Only this task keeps the thread, so that it ends even while the program's runtime is blocked.

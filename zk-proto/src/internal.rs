@@ -7,6 +7,8 @@ pub use crate::client::{
     driver::{ConnectorIo, Network, PumpDialer, StreamIo, drive_with_read_pause, first_chunk, standby},
     inspect::Inspection,
 };
+#[cfg(feature = "client")]
+pub use crate::system::LogThread;
 #[cfg(feature = "std")]
 pub use crate::system::{is_regular, log_or_skip, read_file, wait_for_pipe};
 #[cfg(feature = "tls")]

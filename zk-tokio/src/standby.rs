@@ -35,6 +35,7 @@ where
     static THREAD: PerProcess<Thread> = PerProcess::new();
     let home = Handle::current();
     let thread = THREAD.get_or_start(process::id(), Thread::start).map_err(driver.failure_reporter()).ok()?;
+    driver.set_log_thread(&crate::LOG_THREAD);
     let runtimes = Arc::new(Runtimes::new(home, thread.runtime.clone()));
     let io = TaskIo::on(io, runtimes.clone());
     let host = Host { runtimes, started: thread.started, warnings: thread.warnings.clone() };

@@ -1,5 +1,7 @@
 //! The only module of this sans-IO crate that reads files or starts threads.
 
+#[cfg(feature = "tracing")]
+pub(crate) mod log_thread;
 #[cfg(feature = "recipes")]
 pub(crate) mod parking;
 
@@ -21,12 +23,28 @@ pub(crate) fn is_panicking() -> bool {
     thread::panicking()
 }
 
-#[cfg(feature = "recipes")]
+#[cfg(any(feature = "recipes", feature = "tracing"))]
 pub(crate) use thread::ThreadId;
 
-#[cfg(feature = "recipes")]
+#[cfg(any(feature = "recipes", feature = "tracing"))]
 pub(crate) fn thread_id() -> ThreadId {
     thread::current().id()
+}
+
+#[cfg(feature = "tracing")]
+pub use log_thread::LogThread;
+
+/// Without the feature `tracing`, there is nothing to write.
+#[cfg(all(feature = "client", not(feature = "tracing")))]
+#[derive(Debug)]
+pub struct LogThread(());
+
+#[cfg(all(feature = "client", not(feature = "tracing")))]
+impl LogThread {
+    /// Returns a value that does nothing.
+    pub const fn new(_process_id: fn() -> u32) -> Self {
+        Self(())
+    }
 }
 
 /// Runs `emit`, which calls the `tracing` subscriber, and ignores a panic of that subscriber.

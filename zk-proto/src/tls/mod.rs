@@ -190,6 +190,13 @@ impl Tls {
         self.reloading.as_ref().map_or(Ok(()), |reloading| reloading.reload_now())
     }
 
+    #[cfg(feature = "tracing")]
+    pub(crate) fn set_log_thread(&self, thread: &'static crate::system::LogThread) {
+        if let Some(reloading) = &self.reloading {
+            _ = reloading.log_thread.set(thread);
+        }
+    }
+
     /// Returns whether the client has a certificate. A source that fails now may have one later.
     fn has_certificate(&self) -> bool {
         let config = self.reloading.as_ref().map_or_else(|| self.source.config(), |reloading| Ok(reloading.current()));

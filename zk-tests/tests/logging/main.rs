@@ -3,6 +3,7 @@
 //! Subscribers, loggers and their maximum levels belong to the process, and `tracing` stops passing
 //! events to `log` once any thread has had a subscriber. So each test runs in a child process.
 
+mod blocked_writers;
 mod broken_writers;
 mod spans;
 mod stacks;

@@ -152,7 +152,7 @@ async fn what_is_won_but_not_returned_goes_to_a_rival() {
     in_time(obtain).await.unwrap();
     run_until(|| count(&server, "/queue-turn") == 1).await;
     Queue::new(&rival, "/queue").unwrap().put(b"item").await.unwrap();
-    in_time(consumer).await.unwrap().unwrap();
+    drop(in_time(consumer).await.unwrap().unwrap());
 }
 
 #[tokio::test]

@@ -41,7 +41,7 @@ impl Write for Log {
 
 #[cfg(feature = "tracing")]
 #[tokio::test]
-async fn the_events_of_a_takeover_are_logged_on_the_runtime() {
+async fn the_events_of_a_takeover_reach_the_subscriber_of_the_blocked_thread() {
     // With a single subscriber, `tracing` turns off an event that another test's thread reaches
     // first.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
@@ -55,13 +55,8 @@ async fn the_events_of_a_takeover_are_logged_on_the_runtime() {
     block_until(|| client.metrics().on_standby);
     server.cut_connections();
     block_until(|| client.metrics().resumed == 1);
-    assert!(!log.0.lock().unwrap().contains("connection lost"));
-    while client.metrics().on_standby {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    client.exists("/").await.unwrap();
 
-    assert!(log.0.lock().unwrap().contains("zk: connection lost"));
+    block_until(|| log.0.lock().unwrap().contains("zk: connection lost"));
     assert!(client.metrics().standby_takeovers > 0);
 }
 

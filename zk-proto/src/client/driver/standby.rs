@@ -5,8 +5,7 @@
 //! the task at home regularly. If a probe is unanswered when the next one is due, the standby takes
 //! the driver, and keeps it until the answer.
 //!
-//! The adapter provides the thread and the timers, as a [`Host`]. During a takeover, the client
-//! holds back its log: see `state/standby.rs`.
+//! The adapter provides the thread and the timers, as a [`Host`].
 
 use core::{
     future::poll_fn,
@@ -25,7 +24,6 @@ use super::ClockedDriver;
 use crate::{
     client::state::{shared::Shared, standby::PROBES_PER_TIMEOUT},
     session::End,
-    system,
 };
 
 /// Timers cannot keep much shorter intervals.
@@ -110,7 +108,6 @@ where
         host,
         client,
         is_probed: AtomicBool::new(false),
-        has_returned: AtomicBool::new(false),
         has_ended: AtomicBool::new(false),
         end: OnceLock::new(),
         wakers: Default::default(),
@@ -154,12 +151,6 @@ impl<H: Host> Task<H> {
         poll_fn(|cx| {
             self.register(cx);
             _ = answers.as_mut().poll(cx);
-            // The slot is not locked, so the standby can take over again if the log's output
-            // blocks.
-            if slot.has_returned.load(SeqCst) {
-                slot.has_returned.store(false, SeqCst);
-                slot.client.standby.log_held_events();
-            }
             slot.poll_driver(Side::Home, cx)
         })
         .await;
@@ -199,7 +190,6 @@ impl<H: Host> Drop for Task<H> {
         slot.wake(Side::Standby);
         if self.side == Side::Home {
             slot.client.standby.set_active(false);
-            slot.client.standby.log_held_events();
         }
     }
 }
@@ -216,8 +206,6 @@ struct Slot<H> {
     client: Arc<Shared>,
     /// Whether a probe waits for its answer.
     is_probed: AtomicBool,
-    /// Whether the task at home has yet to log the events of a takeover.
-    has_returned: AtomicBool,
     has_ended: AtomicBool,
     /// What the driver has returned, on either side.
     end: OnceLock<End>,
@@ -275,7 +263,7 @@ impl<H: Host> Slot<H> {
             // place of a blocked one (tokio-rs/tokio#4730).
             self.wake(Side::Home);
             if was_on_standby || probes_since_takeover > 0 {
-                self.client.probe_waiters(probes_since_takeover);
+                self.client.log.as_driver(|| self.client.probe_waiters(probes_since_takeover));
             }
             // Without the standby, the session would have expired by now.
             if probes_since_takeover >= PROBES_PER_TIMEOUT {
@@ -308,7 +296,6 @@ impl<H: Host> Slot<H> {
         if future.is_some() && self.side() != side {
             self.host.place().is_on_standby.store(side == Side::Standby, SeqCst);
             self.client.standby.set_active(side == Side::Standby);
-            self.has_returned.fetch_or(side == Side::Home, SeqCst);
         }
     }
 
@@ -328,28 +315,19 @@ fn probe_interval_ms(client: &Shared) -> u32 {
 }
 
 /// Warns of long takeovers, for all clients of one standby.
-///
-/// A program that hangs would never write its held log, and the standby must not wait for the log's
-/// output. So each warning gets a thread, and only one of those exists at a time.
 #[derive(Debug, Default)]
 pub struct Warnings {
-    /// The uptime at the last warning, and a reference that lives as long as its thread.
-    last: Mutex<Option<(Duration, Weak<()>)>>,
+    /// The uptime at the last warning.
+    last: Mutex<Option<Duration>>,
 }
 
 impl Warnings {
-    fn warn(&self, client: &Arc<Shared>, uptime: Duration, lasted: Duration) {
+    fn warn(&self, client: &Shared, uptime: Duration, lasted: Duration) {
         let mut last = lock(&self.last);
-        if last.as_ref().is_some_and(|(at, writer)| uptime < *at + WARNING_INTERVAL || writer.strong_count() > 0) {
-            return;
-        }
-        let writer = Arc::new(());
-        *last = Some((uptime, Arc::downgrade(&writer)));
-        let client = client.clone();
-        _ = system::spawn("zk-warning", move || {
+        if last.is_none_or(|at| uptime >= at + WARNING_INTERVAL) {
+            *last = Some(uptime);
             client.warn_of_takeover(lasted);
-            drop(writer);
-        });
+        }
     }
 }
 

@@ -56,8 +56,8 @@ impl Client {
     }
 
     #[cfg(feature = "tracing")]
-    pub(crate) fn standby(&self) -> &crate::client::state::standby::Standby {
-        &self.session_ref.shared.standby
+    pub(crate) fn log(&self) -> &crate::client::state::log::Log {
+        &self.session_ref.shared.log
     }
 
     /// Counts a write that a recipe has given up. Does nothing once the client has closed, and has
