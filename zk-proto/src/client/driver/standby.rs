@@ -117,16 +117,15 @@ where
     (at_home.run_at_home(), on_standby.stand_by())
 }
 
-/// Polls `future` with one waker, even if the program moves it from one task to another.
-pub async fn with_stable_waker<F: Future>(future: F) -> F::Output {
+/// Polls `at_home` with one waker, even if the program moves it from one task to another.
+pub fn with_stable_waker(at_home: impl Future<Output = End> + Send) -> impl Future<Output = End> + Send {
     let current = Arc::new(CurrentWaker(Mutex::new(Waker::noop().clone())));
     let waker = Waker::from(current.clone());
-    let mut future = pin!(future);
-    poll_fn(|cx| {
+    let mut at_home = Box::pin(at_home);
+    poll_fn(move |cx| {
         lock(&current.0).clone_from(cx.waker());
-        future.as_mut().poll(&mut Context::from_waker(&waker))
+        at_home.as_mut().poll(&mut Context::from_waker(&waker))
     })
-    .await
 }
 
 struct CurrentWaker(Mutex<Waker>);
