@@ -73,12 +73,13 @@ where
     fn start(&self, driver: Driver) {
         let (driver, io) = AsyncStdIo::for_driver(driver);
         let io = ConnectorIo::new(io, self.0.clone());
-        standby::start(driver, |driver| drive(driver, io));
+        standby::start(driver, |driver| drive(driver, io)).map(async_std::task::spawn);
     }
 
     fn start_in_own_thread(&self, driver: Driver) {
         let connect = self.0.clone();
         OwnThread::start(driver, move |driver| {
+            driver.set_log_thread(&crate::LOG_THREAD);
             let (driver, io) = AsyncStdIo::for_driver(driver);
             // The `OwnThread` wrapper tells the driver that it need not yield to callers.
             _ = async_std::task::block_on(drive(driver, OwnThread(ConnectorIo::new(io, connect))))

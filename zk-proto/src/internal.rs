@@ -8,7 +8,7 @@ pub use crate::client::{
     inspect::Inspection,
 };
 #[cfg(feature = "client")]
-pub use crate::system::sleep_time::SleepTime;
+pub use crate::system::{LogThread, sleep_time::SleepTime};
 #[cfg(feature = "std")]
 pub use crate::system::{is_regular, log_or_skip, read_file, wait_for_pipe};
 #[cfg(feature = "tls")]

@@ -55,6 +55,10 @@ impl ClientState {
     pub(super) fn handle_clock_setback(&mut self, _: Instant, _: &mut DeferredWakes) {}
 }
 
+impl super::state::shared::Shared {
+    pub(super) fn probe_waiters(&self, _: u32) {}
+}
+
 impl super::Client {
     pub(super) fn leaves_work_running(&self) -> impl Future<Output = bool> + Send + use<> {
         core::future::ready(false)

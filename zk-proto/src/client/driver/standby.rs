@@ -5,8 +5,7 @@
 //! the task at home regularly. If a probe is unanswered when the next one is due, the standby takes
 //! the driver, and keeps it until the answer.
 //!
-//! The adapter provides the thread and the timers, as a [`Host`]. During a takeover, the client
-//! holds back its log: see `state/standby.rs`.
+//! The adapter provides the thread and the timers, as a [`Host`].
 
 use core::{
     future::poll_fn,
@@ -18,14 +17,14 @@ use core::{
 use std::{
     io,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
+    task::Wake,
 };
 
 use super::ClockedDriver;
-use crate::{client::state::shared::Shared, session::End, system};
-
-/// A stall ends after at most two intervals: a quarter of the session timeout. Guards are confirmed
-/// eight times per timeout, and last for at least half of it.
-const PROBES_PER_TIMEOUT: u32 = 8;
+use crate::{
+    client::state::{shared::Shared, standby::PROBES_PER_TIMEOUT},
+    session::End,
+};
 
 /// Timers cannot keep much shorter intervals.
 const MIN_INTERVAL_MS: u32 = 10;
@@ -89,12 +88,15 @@ impl Place {
 }
 
 /// Returns the two tasks that share the future that `drive` makes: the one for the program's
-/// runtime, and the one for the standby's thread. Dropping either ends the driver.
+/// runtime, and the one for the standby's thread. Dropping either ends the driver. The first returns
+/// how the session has ended.
+///
+/// Each must be a task of its own, or run inside [`with_stable_waker`].
 pub fn tasks<H: Host, F, D: FnOnce(ClockedDriver) -> F>(
     driver: ClockedDriver,
     host: H,
     drive: D,
-) -> (impl Future<Output = ()> + Send + use<H, F, D>, impl Future<Output = ()> + Send + use<H, F, D>)
+) -> (impl Future<Output = End> + Send + use<H, F, D>, impl Future<Output = ()> + Send + use<H, F, D>)
 where
     F: Future<Output = End> + Send + 'static,
 {
@@ -106,13 +108,33 @@ where
         host,
         client,
         is_probed: AtomicBool::new(false),
-        has_returned: AtomicBool::new(false),
         has_ended: AtomicBool::new(false),
+        end: OnceLock::new(),
         wakers: Default::default(),
     });
     let at_home = Task { slot: slot.clone(), side: Side::Home };
     let on_standby = Task { slot, side: Side::Standby };
     (at_home.run_at_home(), on_standby.stand_by())
+}
+
+/// Polls `at_home` with one waker, even if the program moves it from one task to another.
+pub fn with_stable_waker(at_home: impl Future<Output = End> + Send) -> impl Future<Output = End> + Send {
+    let current = Arc::new(CurrentWaker(Mutex::new(Waker::noop().clone())));
+    let waker = Waker::from(current.clone());
+    let mut at_home = Box::pin(at_home);
+    poll_fn(move |cx| {
+        lock(&current.0).clone_from(cx.waker());
+        at_home.as_mut().poll(&mut Context::from_waker(&waker))
+    })
+}
+
+struct CurrentWaker(Mutex<Waker>);
+
+impl Wake for CurrentWaker {
+    fn wake(self: Arc<Self>) {
+        let waker = lock(&self.0).clone();
+        waker.wake();
+    }
 }
 
 /// Ends the driver and the other task when it is dropped, as with the program's runtime.
@@ -122,21 +144,17 @@ struct Task<H: Host> {
 }
 
 impl<H: Host> Task<H> {
-    async fn run_at_home(self) {
+    async fn run_at_home(self) -> End {
         let slot = &*self.slot;
         let mut answers = pin!(slot.answer_probes());
         poll_fn(|cx| {
             self.register(cx);
             _ = answers.as_mut().poll(cx);
-            // The slot is not locked, so the standby can take over again if the log's output
-            // blocks.
-            if slot.has_returned.load(SeqCst) {
-                slot.has_returned.store(false, SeqCst);
-                slot.client.standby.log_held_events();
-            }
             slot.poll_driver(Side::Home, cx)
         })
         .await;
+        // A driver that has panicked on the standby has ended its clients as `Closed`.
+        slot.end.get().copied().unwrap_or(End::Closed)
     }
 
     async fn stand_by(self) {
@@ -156,7 +174,7 @@ impl<H: Host> Task<H> {
         .await;
     }
 
-    /// Each future is a task of its own, so its waker does not change.
+    /// The waker of a task does not change.
     fn register(&self, cx: &Context<'_>) {
         self.slot.wakers[self.side as usize].get_or_init(|| cx.waker().clone());
     }
@@ -171,14 +189,15 @@ impl<H: Host> Drop for Task<H> {
         slot.wake(Side::Standby);
         if self.side == Side::Home {
             slot.client.standby.set_active(false);
-            slot.client.standby.log_held_events();
         }
     }
 }
 
+type DriverFuture = Pin<Box<dyn Future<Output = End> + Send>>;
+
 struct Slot<H> {
     /// Locked during a poll, and to change the [`Place`].
-    future: Mutex<Option<Pin<Box<dyn Future<Output = End> + Send>>>>,
+    future: Mutex<Option<DriverFuture>>,
     /// Follows the session timeout, which is behind the client's lock. An idle standby must not
     /// wait for that lock, because a SASL mechanism can block under it.
     interval_ms: AtomicU32,
@@ -186,9 +205,9 @@ struct Slot<H> {
     client: Arc<Shared>,
     /// Whether a probe waits for its answer.
     is_probed: AtomicBool,
-    /// Whether the task at home has yet to log the events of a takeover.
-    has_returned: AtomicBool,
     has_ended: AtomicBool,
+    /// What the driver has returned, on either side.
+    end: OnceLock<End>,
     /// The task of each [`Side`]. Whatever changes a field wakes the task that waits for it.
     wakers: [OnceLock<Waker>; 2],
 }
@@ -199,7 +218,8 @@ impl<H: Host> Slot<H> {
         if self.side() == side {
             let mut future = lock(&self.future);
             // The other side may have taken the driver just now.
-            if self.side() == side && future.as_mut().is_none_or(|future| future.as_mut().poll(cx).is_ready()) {
+            let is_done = |future: &mut DriverFuture| future.as_mut().poll(cx).map(|end| self.end.set(end)).is_ready();
+            if self.side() == side && future.as_mut().is_none_or(is_done) {
                 *future = None;
                 return Poll::Ready(());
             }
@@ -229,6 +249,7 @@ impl<H: Host> Slot<H> {
         let mut probes_since_takeover: u32 = 0;
         loop {
             let Some(interval) = self.wait_for_next_probe().await else { continue };
+            let was_on_standby = probes_since_takeover > 0;
             probes_since_takeover = match self.side() {
                 Side::Standby => probes_since_takeover.saturating_add(1),
                 Side::Home => 0,
@@ -240,6 +261,9 @@ impl<H: Host> Slot<H> {
             // This also wakes an idle worker, which then serves the runtime's sockets and timers in
             // place of a blocked one (tokio-rs/tokio#4730).
             self.wake(Side::Home);
+            if was_on_standby || probes_since_takeover > 0 {
+                self.client.log.as_driver(|| self.client.probe_waiters(probes_since_takeover));
+            }
             // Without the standby, the session would have expired by now.
             if probes_since_takeover >= PROBES_PER_TIMEOUT {
                 self.host.warnings().warn(&self.client, self.host.uptime(), interval * probes_since_takeover);
@@ -271,7 +295,6 @@ impl<H: Host> Slot<H> {
         if future.is_some() && self.side() != side {
             self.host.place().is_on_standby.store(side == Side::Standby, SeqCst);
             self.client.standby.set_active(side == Side::Standby);
-            self.has_returned.fetch_or(side == Side::Home, SeqCst);
         }
     }
 
@@ -291,28 +314,19 @@ fn probe_interval_ms(client: &Shared) -> u32 {
 }
 
 /// Warns of long takeovers, for all clients of one standby.
-///
-/// A program that hangs would never write its held log, and the standby must not wait for the log's
-/// output. So each warning gets a thread, and only one of those exists at a time.
 #[derive(Debug, Default)]
 pub struct Warnings {
-    /// The uptime at the last warning, and a reference that lives as long as its thread.
-    last: Mutex<Option<(Duration, Weak<()>)>>,
+    /// The uptime at the last warning.
+    last: Mutex<Option<Duration>>,
 }
 
 impl Warnings {
-    fn warn(&self, client: &Arc<Shared>, uptime: Duration, lasted: Duration) {
+    fn warn(&self, client: &Shared, uptime: Duration, lasted: Duration) {
         let mut last = lock(&self.last);
-        if last.as_ref().is_some_and(|(at, writer)| uptime < *at + WARNING_INTERVAL || writer.strong_count() > 0) {
-            return;
-        }
-        let writer = Arc::new(());
-        *last = Some((uptime, Arc::downgrade(&writer)));
-        let client = client.clone();
-        _ = system::spawn("zk-warning", move || {
+        if last.is_none_or(|at| uptime >= at + WARNING_INTERVAL) {
+            *last = Some(uptime);
             client.warn_of_takeover(lasted);
-            drop(writer);
-        });
+        }
     }
 }
 
