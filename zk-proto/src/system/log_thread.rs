@@ -30,6 +30,11 @@ const MAX_DEBUG_EVENTS: usize = MAX_EVENTS / 2;
 /// The thread ends after this time without an event, so a healthy process has none.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long a loss waits for its warning, and how often. The pause keeps a slow subscriber from
+/// delaying the last of many losses.
+const LOSS_WAIT: Duration = Duration::from_millis(20);
+const LOSS_WAIT_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Returns whether an event of this level may reach a subscriber, or a logger of the crate `log`.
 ///
 /// This reads only their maximum levels. It must not ask the subscriber, as `enabled!` does: a
@@ -67,6 +72,7 @@ struct Queue {
     skipped: u64,
     /// The process in which the thread runs. A forked process inherits the queue, but no thread.
     running_in: Option<u32>,
+    last_loss_wait: Option<Instant>,
 }
 
 /// A call of the subscriber.
@@ -126,6 +132,7 @@ impl LogThread {
             last_written: 0,
             skipped: 0,
             running_in: None,
+            last_loss_wait: None,
         };
         Self { process_id, queue: Mutex::new(queue), pushed: Condvar::new(), written: Condvar::new() }
     }
@@ -168,6 +175,17 @@ impl LogThread {
             let oldest = queue.in_progress.or(queue.events.front().map(|event| event.queued_at));
             let Some(left) = oldest.and_then(|oldest| max_lag.checked_sub(oldest.elapsed())) else { return };
             queue = self.written.wait_timeout(queue, left).unwrap_or_else(PoisonError::into_inner).0;
+        }
+    }
+
+    /// As `flush`, for the warning of a lost guard. Many holders exit as soon as they learn of it.
+    #[cfg_attr(not(feature = "recipes"), expect(dead_code, reason = "only recipes have guards"))]
+    pub(crate) fn flush_at_loss(&self, number: u64) {
+        let mut queue = self.lock();
+        if queue.last_loss_wait.is_none_or(|at| at.elapsed() >= LOSS_WAIT_INTERVAL) {
+            queue.last_loss_wait = Some(Instant::now());
+            drop(queue);
+            self.flush(number, LOSS_WAIT);
         }
     }
 

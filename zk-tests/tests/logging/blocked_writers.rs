@@ -147,3 +147,25 @@ fn the_thread_passes_events_to_a_logger_without_a_subscriber() {
         assert!(lines.iter().any(|line| line.contains("session closed")), "{lines:#?}");
     });
 }
+
+#[test]
+fn a_holder_learns_of_a_loss_after_its_warning_is_written() {
+    in_own_process("blocked_writers::a_holder_learns_of_a_loss_after_its_warning_is_written", || {
+        let slow_writer = || {
+            thread::sleep(Duration::from_millis(5));
+            Output
+        };
+        fmt::fmt().with_ansi(false).with_max_level(Level::WARN).with_writer(slow_writer).init();
+        let server = TestServer::start().unwrap();
+        let client = zk_blocking::connect(&server.connect_string()).unwrap();
+        // A loss waits only briefly, which may not be enough on a busy machine.
+        wait_until(|| {
+            let guard = Lock::new(&client, "/l").unwrap().acquire().wait().unwrap();
+            let _deleting = client.delete(guard.path()).send();
+            assert_eq!(guard.lost().wait(), Loss::Removed);
+            let is_logged = Output::take_lines().iter().any(|line| line.contains(guard.path()));
+            thread::sleep(Duration::from_millis(if is_logged { 0 } else { 1_100 }));
+            is_logged
+        });
+    });
+}

@@ -14,7 +14,9 @@ use zk_blocking::Wait;
 use zk_testing::TestServer;
 use zk_tokio::{
     Client,
-    recipes::{LeaderLatch, Leadership, Lock, LockStatus, MultiLock, Queue, RwLock, Semaphore, TimeLease, WorkQueue},
+    recipes::{
+        IdQueue, LeaderLatch, Leadership, Lock, LockStatus, MultiLock, Queue, RwLock, Semaphore, TimeLease, WorkQueue,
+    },
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -189,4 +191,54 @@ async fn holders_and_the_waiters_of_other_threads_keep_their_nodes() {
     assert_eq!(guard.status(), LockStatus::Held);
     assert!(leader.is_leading());
     delivery.ack().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_program_that_has_returned_from_a_long_step_keeps_its_place_in_the_next() {
+    let (server, client, _rival) = start().await;
+    let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
+    run_until(|| count(&server, "/election") == 1).await;
+    let start = Instant::now();
+    hang_until(|| count(&server, "/election") == 0);
+    let step = start.elapsed();
+    assert!(!candidate.is_leading());
+    run_until(|| count(&server, "/election") == 1).await;
+    let nodes = server.children("/election");
+
+    // Without the first step, the node would be withdrawn after 4 to 5 s. Now that takes 8 s.
+    thread::sleep(step.min(Duration::from_secs(5)) + Duration::from_secs(1));
+
+    assert_eq!(server.children("/election"), nodes);
+    drop(in_time(candidate.gained()).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_returned_claim_does_not_make_its_take_divert_the_item() {
+    let (server, client, _rival) = start().await;
+    let jobs = WorkQueue::new(&client, "/jobs").unwrap().divert_after(1);
+    jobs.put(b"item").await.unwrap();
+    let mut take = pin!(jobs.take());
+    step_until(&client, take.as_mut(), || count(&server, "/jobs/taken") == 1).await;
+
+    hang_until(|| count(&server, "/jobs/taken") == 0);
+
+    assert_eq!(in_time(take).await.unwrap().count(), Some(2));
+}
+
+#[tokio::test]
+async fn a_removal_that_is_answered_during_a_hang_counts() {
+    let (server, client, _rival) = start().await;
+    let jobs = IdQueue::new(&client, "/jobs").unwrap();
+    jobs.put("order", b"item").await.unwrap();
+    // Its withdrawal shows that the hang has lasted long enough.
+    let _unread = LeaderLatch::new(&client, "/unread").unwrap().campaign();
+    run_until(|| count(&server, "/unread") == 1).await;
+    assert_eq!(count(&server, "/jobs/entries"), 1);
+    let mut remove = pin!(jobs.remove("order"));
+    step_until(&client, remove.as_mut(), || count(&server, "/jobs/entries") == 0).await;
+
+    hang_until(|| count(&server, "/unread") == 0);
+    thread::sleep(Duration::from_secs(1));
+
+    assert_eq!(in_time(remove).await.unwrap(), 1);
 }

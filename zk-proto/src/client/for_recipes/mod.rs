@@ -46,6 +46,6 @@ pub(crate) use proof::ProofUser;
 pub(super) use recipe_state::RecipeState;
 pub(crate) use refusals::UndeletedNode;
 pub(crate) use validity::Validity;
-pub(crate) use waiters::{UnansweredProbes, Waiter};
+pub(crate) use waiters::{Probe, UnansweredProbes, Waiter};
 pub(crate) use warnings::{Skip, SkipRate};
 pub(crate) use window_share::WindowShare;

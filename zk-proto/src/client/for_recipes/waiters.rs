@@ -6,9 +6,13 @@
 //!
 //! So during a takeover, the standby also probes each waiter: it wakes the waiter's task, and a poll
 //! is the answer. A waiter that another thread polls therefore keeps its place.
+//!
+//! A waiter that answers after its withdrawal shows that the program is slow rather than hung. If
+//! each of its long steps withdrew its waiters, it would never win. So from then on, the client
+//! tolerates twice as long an absence.
 
 use core::{
-    fmt,
+    fmt, mem,
     pin::Pin,
     task::{Context, Poll, Waker},
 };
@@ -24,25 +28,42 @@ use crate::client::{
 };
 
 pub(crate) trait Waiter: Send + Sync {
-    /// Runs on the standby's thread, outside the client's lock. `since_takeover` counts the probes
-    /// of this takeover. One last call, with zero, says that the runtime has returned.
-    fn handle_probe(&self, since_takeover: u32);
+    /// Runs on the standby's thread, outside the client's lock.
+    fn handle_probe(&self, probe: Probe);
 }
 
-/// How many probes of the current takeover a waiter has not answered.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct UnansweredProbes(u32);
+pub(crate) struct Probe {
+    /// Counts the probes of this takeover. One last probe, with zero, says that the runtime has
+    /// returned.
+    since_takeover: u32,
+    /// After how many unanswered probes a waiter counts as hung.
+    limit: u32,
+}
+
+/// The probes that a waiter has missed since its last answer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct UnansweredProbes {
+    in_this_takeover: u32,
+    is_hung: bool,
+    /// The highest count at which the waiter was hung, or zero.
+    longest_hang: u32,
+}
 
 impl UnansweredProbes {
-    pub(crate) const NONE: Self = Self(0);
+    pub(crate) const NONE: Self = Self { in_this_takeover: 0, is_hung: false, longest_hang: 0 };
 
-    pub(crate) fn add(&mut self, since_takeover: u32) {
-        self.0 = self.0.saturating_add(1).min(since_takeover);
+    pub(crate) fn add(&mut self, probe: Probe) {
+        self.in_this_takeover = self.in_this_takeover.saturating_add(1).min(probe.since_takeover);
+        // Another waiter may raise the limit, but this one has not returned yet.
+        self.is_hung = self.in_this_takeover >= probe.limit || (self.is_hung && probe.since_takeover > 0);
+        if self.is_hung {
+            self.longest_hang = self.longest_hang.max(self.in_this_takeover);
+        }
     }
 
-    /// Returns whether the session would have expired without the standby.
     pub(crate) fn is_hung(self) -> bool {
-        self.0 >= PROBES_PER_TIMEOUT
+        self.is_hung
     }
 }
 
@@ -73,7 +94,15 @@ impl Shared {
     pub(in crate::client) fn probe_waiters(&self, since_takeover: u32) {
         let waiters =
             Vec::from_iter(self.lock().recipes.waiters.0.iter().flat_map(|waiters| waiters.values().cloned()));
-        waiters.iter().for_each(|waiter| waiter.handle_probe(since_takeover));
+        // After one session timeout, the session would have expired without the standby.
+        let limit = PROBES_PER_TIMEOUT.max(self.standby.longest_hang().saturating_mul(2));
+        waiters.iter().for_each(|waiter| waiter.handle_probe(Probe { since_takeover, limit }));
+    }
+
+    fn handle_answer(&self, missed: UnansweredProbes) {
+        if missed.longest_hang > 0 {
+            self.standby.record_hang(missed.longest_hang);
+        }
     }
 }
 
@@ -84,19 +113,24 @@ impl Client {
         WaiterRegistration { shared, key }
     }
 
+    /// Notes that the program has run a waiter, after it `missed` these probes.
+    pub(crate) fn handle_probe_answer(&self, missed: UnansweredProbes) {
+        self.session_ref.shared.handle_answer(missed);
+    }
+
     /// Runs `call`, which deletes its nodes when it is dropped. If the caller hangs, the standby
     /// drops it. The result is then `None`, and the caller should start again.
     pub(crate) fn unless_hung<T: 'static>(&self, call: impl Future<Output = T> + Send + 'static) -> UnlessHung<T> {
         let state = CallState { future: Some(Box::pin(call)), waker: None, unanswered: UnansweredProbes::NONE };
         let call = Arc::new(SharedCall(Mutex::new(state)));
-        UnlessHung { _registration: self.register_waiter(call.clone()), call }
+        UnlessHung { registration: self.register_waiter(call.clone()), call }
     }
 }
 
 /// The future of [`Client::unless_hung`].
 pub(crate) struct UnlessHung<T> {
     call: Arc<SharedCall<T>>,
-    _registration: WaiterRegistration,
+    registration: WaiterRegistration,
 }
 
 /// Locked during a poll. Futures and wakers are dropped after the release, because the last waker
@@ -116,14 +150,14 @@ impl<T> SharedCall<T> {
 }
 
 impl<T> Waiter for SharedCall<T> {
-    fn handle_probe(&self, since_takeover: u32) {
+    fn handle_probe(&self, probe: Probe) {
         let mut state = match self.0.try_lock() {
             Ok(state) => state,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             // The caller is polling it right now.
             Err(TryLockError::WouldBlock) => return,
         };
-        state.unanswered.add(since_takeover);
+        state.unanswered.add(probe);
         let withdrawn = if state.unanswered.is_hung() { state.future.take() } else { None };
         let waker = state.waker.take();
         drop(state);
@@ -137,7 +171,7 @@ impl<T> Future for UnlessHung<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         let mut state = self.call.lock();
-        state.unanswered = UnansweredProbes::NONE;
+        self.registration.shared.handle_answer(mem::replace(&mut state.unanswered, UnansweredProbes::NONE));
         let Some(future) = &mut state.future else { return Poll::Ready(None) };
         let polled = future.as_mut().poll(cx);
         if polled.is_pending() && !state.waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {

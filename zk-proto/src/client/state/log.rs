@@ -141,6 +141,13 @@ mod on {
             queued.thread.flush(queued.last_event.load(SeqCst), DROP_WAIT);
         }
 
+        /// Blocks very briefly until the client's events are written.
+        #[cfg(feature = "recipes")]
+        pub(crate) fn flush_at_loss(&self) {
+            let Some(queued) = self.0.get() else { return };
+            queued.thread.flush_at_loss(queued.last_event.load(SeqCst));
+        }
+
         /// Waits briefly until the client's events are written. If the client has ended, that
         /// includes those that the driver has yet to emit.
         pub(crate) async fn flush_at_close(&self, has_client_ended: bool) {

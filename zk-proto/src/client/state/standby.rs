@@ -17,6 +17,9 @@ pub(crate) const PROBES_PER_TIMEOUT: u32 = 8;
 pub(crate) struct Standby {
     is_active: AtomicBool,
     takeovers: AtomicUsize,
+    /// The most probes that a withdrawn waiter has missed before it returned.
+    #[cfg(feature = "recipes")]
+    longest_hang: core::sync::atomic::AtomicU32,
 }
 
 impl Standby {
@@ -24,6 +27,16 @@ impl Standby {
     pub(crate) fn set_active(&self, is_active: bool) {
         self.takeovers.fetch_add(is_active.into(), SeqCst);
         self.is_active.store(is_active, SeqCst);
+    }
+
+    #[cfg(feature = "recipes")]
+    pub(crate) fn record_hang(&self, probes: u32) {
+        self.longest_hang.fetch_max(probes, SeqCst);
+    }
+
+    #[cfg(feature = "recipes")]
+    pub(crate) fn longest_hang(&self) -> u32 {
+        self.longest_hang.load(SeqCst)
     }
 
     pub(crate) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
@@ -41,7 +54,7 @@ impl Shared {
             self.log.emit(tracing::Level::WARN, move || {
                 tracing::warn!(
                     target: "zk", %session, standby_s = lasted.as_secs(),
-                    "the runtime is blocked, and a standby thread keeps the session and its locks; if the program hangs, restart it"
+                    "the runtime is blocked, and a standby thread keeps the session and its locks, but not its waiters; if the program hangs, restart it"
                 );
             });
         }
