@@ -120,11 +120,7 @@ impl Ensemble {
         let mut rng = Rng::new(seed);
         let mut settings = options.server.clone();
         settings.read_only = None;
-        let mut committed = Server::new(settings.clone(), rng.number());
-        // Only a standalone server stays in epoch 0.
-        if options.servers > 1 {
-            committed.begin_epoch();
-        }
+        let committed = Server::new(settings.clone(), rng.number());
         let first_id = settings.server_id;
         let members = (0..options.servers.max(1)).map(|index| {
             settings.server_id = first_id.wrapping_add(u8::try_from(index).unwrap_or(u8::MAX));
@@ -148,7 +144,18 @@ impl Ensemble {
         for member in &mut ensemble.members {
             member.join(&ensemble.log, &ensemble.committed, Instant::ORIGIN);
         }
+        if ensemble.len() > 1 {
+            ensemble.begin_first_epoch();
+        }
         ensemble
+    }
+
+    /// Leaves epoch 0, in which only a standalone server serves. Call it before any client connects.
+    pub(crate) fn begin_first_epoch(&mut self) {
+        self.committed.begin_epoch();
+        for member in &mut self.members {
+            member.replica.set_zxid(self.committed.zxid());
+        }
     }
 
     /// Returns whether a connection of this session was ever broken because the session had moved

@@ -91,7 +91,9 @@ impl Simulation {
         let conditions = NetworkConditions::new((0..servers).map(|_| has_dead_address(&mut rng)).collect());
         let mut options = draw_ensemble(servers, &mut rng);
         // Only at server 1 do clients check for a standalone server.
-        options.server.server_id = 1;
+        if servers > 1 {
+            options.server.server_id = 1;
+        }
         options.server.jute_max_buffer = config.jute_max_buffer;
         if workload.runs_on_3_4() && rng.once_in(5) {
             options.server.version = Version::V3_4;

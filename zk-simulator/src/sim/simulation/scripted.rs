@@ -45,6 +45,8 @@ pub fn run<T: 'static>(seed: u64, script: impl AsyncFnOnce(Controls, Client) -> 
     let config =
         Config { clients: 0..=0, servers: 1..=1, fault_phase: TIME_LIMIT, faults: Faults::NONE, ..Config::default() };
     let mut simulation = Simulation::new(seed, &config, &NoWorkload);
+    // On an ensemble, guards pay for their proofs.
+    simulation.ensemble.begin_first_epoch();
     // A real server reads requests as fast as they come.
     simulation.net.borrow_mut().send_buffer = usize::MAX;
     let peak_ephemeral_bytes = Rc::new(Cell::new(0));
