@@ -4,57 +4,78 @@
 //! do not. So the adapters add this time to their runtime's clock. Their timers may ignore it: one
 //! is due within an eighth of the session timeout if there are guards.
 
-use core::{
-    sync::atomic::{AtomicU64, Ordering},
-    time::Duration,
-};
+use core::time::Duration;
+use std::time::Instant;
 
 /// Smaller differences between the two clocks are noise or drift. Ignoring them keeps a paused
 /// clock exact.
-const MIN_SLEEP_MS: u64 = 50;
+const MIN_SLEEP: Duration = Duration::from_millis(50);
 
-/// How long the machine has slept since the first measurement. It never decreases.
-static TOTAL_MS: AtomicU64 = AtomicU64::new(0);
+/// If reading both clocks takes longer, the thread was interrupted, which must not count as sleep.
+const MAX_READ_TIME: Duration = Duration::from_millis(1);
 
 /// Counts the time that the machine spends suspended.
 #[derive(Clone, Copy, Debug)]
 pub struct SleepTime {
-    total_at_start: Duration,
+    start: Reading,
 }
 
 impl SleepTime {
     /// Starts counting.
     pub fn start() -> Self {
-        Self { total_at_start: measure_total() }
+        Self { start: Reading::exact() }
     }
 
-    /// Returns how long the machine has slept since `start`.
+    /// Returns how long the machine has slept since `start`, to about a millisecond.
     #[inline]
     pub fn measure(self) -> Duration {
-        measure_total().saturating_sub(self.total_at_start)
+        // An interruption can only make this first estimate too high.
+        if Reading::now().sleep_since(self.start) < MIN_SLEEP {
+            return Duration::ZERO;
+        }
+        let slept = Reading::exact().sleep_since(self.start);
+        if slept < MIN_SLEEP {
+            return Duration::ZERO;
+        }
+        // Whole milliseconds rarely change between calls, so timers need no reset.
+        Duration::new(slept.as_secs(), slept.subsec_millis() * 1_000_000)
     }
+}
 
-    /// As [`measure`](Self::measure), as of the latest measurement. Reads no clock.
+/// The time of both clocks.
+#[derive(Clone, Copy, Debug)]
+struct Reading {
+    awake: Instant,
+    with_sleep: Duration,
+}
+
+impl Reading {
     #[inline]
-    pub fn last_measured(self) -> Duration {
-        Duration::from_millis(TOTAL_MS.load(Ordering::Relaxed)).saturating_sub(self.total_at_start)
+    fn now() -> Self {
+        Self { awake: Instant::now(), with_sleep: time_with_sleep() }
+    }
+
+    fn exact() -> Self {
+        // The limit is for a process whose every step is slow, as under a tracer.
+        for _ in 0..8 {
+            let reading = Self::now();
+            if reading.awake.elapsed() < MAX_READ_TIME {
+                return reading;
+            }
+        }
+        Self::now()
+    }
+
+    #[inline]
+    fn sleep_since(self, start: Self) -> Duration {
+        let elapsed = self.with_sleep.saturating_sub(start.with_sleep);
+        elapsed.saturating_sub(self.awake.saturating_duration_since(start.awake))
     }
 }
 
-fn measure_total() -> Duration {
-    let known_ms = TOTAL_MS.load(Ordering::Relaxed);
-    let measured_ms = u64::try_from(clock_gap().as_millis()).unwrap_or(u64::MAX);
-    if measured_ms.saturating_sub(known_ms) < MIN_SLEEP_MS {
-        return Duration::from_millis(known_ms);
-    }
-    Duration::from_millis(TOTAL_MS.fetch_max(measured_ms, Ordering::Relaxed).max(measured_ms))
-}
-
-/// Returns by how much a clock that counts sleep has outrun `std`'s since the first call.
 #[cfg(any(target_os = "linux", target_os = "android", target_vendor = "apple"))]
-fn clock_gap() -> Duration {
-    use std::{sync::LazyLock, time::Instant};
-
+#[inline]
+fn time_with_sleep() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
 
     #[cfg(target_vendor = "apple")]
@@ -62,20 +83,35 @@ fn clock_gap() -> Duration {
     #[cfg(not(target_vendor = "apple"))]
     const COUNTS_SLEEP: ClockId = ClockId::Boottime;
 
-    fn time_with_sleep() -> Duration {
-        clock_gettime(COUNTS_SLEEP).try_into().unwrap_or_default()
-    }
-
-    // With the clocks read in these orders, a pause between two reads makes the gap smaller, and so
-    // never counts as sleep.
-    static START: LazyLock<(Instant, Duration)> = LazyLock::new(|| (Instant::now(), time_with_sleep()));
-    let (start, start_with_sleep) = *START;
-    let elapsed_with_sleep = time_with_sleep().saturating_sub(start_with_sleep);
-    elapsed_with_sleep.saturating_sub(start.elapsed())
+    clock_gettime(COUNTS_SLEEP).try_into().unwrap_or_default()
 }
 
-/// On Windows, `std`'s clock counts sleep itself.
+/// Adds no sleep. On Windows, `std`'s clock counts that itself.
 #[cfg(not(any(target_os = "linux", target_os = "android", target_vendor = "apple")))]
-fn clock_gap() -> Duration {
+fn time_with_sleep() -> Duration {
     Duration::ZERO
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_machine_that_stays_awake_has_not_slept() {
+        let sleep_time = SleepTime::start();
+        std::thread::sleep(2 * MIN_SLEEP);
+        assert_eq!(sleep_time.measure(), Duration::ZERO);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn time_that_only_the_second_clock_has_counted_is_sleep() {
+        let SleepTime { start } = SleepTime::start();
+        let slept = Duration::from_secs(1);
+        let before_a_suspend = Reading { with_sleep: start.with_sleep - slept, ..start };
+
+        let measured = SleepTime { start: before_a_suspend }.measure();
+
+        assert!(measured.abs_diff(slept) <= 3 * MAX_READ_TIME, "{measured:?}");
+    }
 }
