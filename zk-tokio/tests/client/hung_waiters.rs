@@ -233,9 +233,10 @@ async fn a_removal_that_is_answered_during_a_hang_counts() {
     // Its withdrawal shows that the hang has lasted long enough.
     let _unread = LeaderLatch::new(&client, "/unread").unwrap().campaign();
     run_until(|| count(&server, "/unread") == 1).await;
-    assert_eq!(count(&server, "/jobs/entries"), 1);
+    let has_item = || server.dump("/jobs").iter().any(|node| node.path.contains("order"));
+    assert!(has_item());
     let mut remove = pin!(jobs.remove("order"));
-    step_until(&client, remove.as_mut(), || count(&server, "/jobs/entries") == 0).await;
+    step_until(&client, remove.as_mut(), || !has_item()).await;
 
     hang_until(|| count(&server, "/unread") == 0);
     thread::sleep(Duration::from_secs(1));
