@@ -3,8 +3,8 @@
 mod aged_paths;
 #[cfg(feature = "test-hooks")]
 mod busy_or_outage;
-#[cfg(feature = "test-hooks")]
 mod clocks;
+#[cfg(feature = "test-hooks")]
 mod closing_holders;
 #[cfg(feature = "test-hooks")]
 mod contention;
