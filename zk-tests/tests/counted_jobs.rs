@@ -1,4 +1,5 @@
-//! Worker processes on three real servers finish jobs with `ack_with`, which counts each job.
+//! Worker processes on three real servers finish jobs with `ack_with`, which counts each job. A
+//! smaller fleet is upgraded from the last release, and rolled back.
 //!
 //! A worker is this test program again. It begins after a line on its standard input, and stops at
 //! the end of that input.
@@ -6,6 +7,7 @@
 
 use std::{
     cell::Cell,
+    collections::BTreeSet,
     env,
     fs::{self, File},
     io::{self, Write},
@@ -21,7 +23,7 @@ use zk_testing::ensemble::{Builder, Ensemble};
 use zk_tests::program::wait_until;
 use zk_tokio::{
     Client, Error,
-    recipes::{AtomicNumber, WorkQueue},
+    recipes::{AtomicNumber, JobError, Utf8, WorkQueue},
 };
 
 const WORKERS: usize = 20;
@@ -40,11 +42,14 @@ const STEP_LIMIT: Duration = Duration::from_secs(60);
 const SERVERS_VARIABLE: &str = "ZK_TEST_WORKER_SERVERS";
 const FINISH_VARIABLE: &str = "ZK_TEST_WORKER_FINISH";
 
+/// The example `job_loop`, built with the last release.
+const RELEASED_VARIABLE: &str = "ZK_TEST_RELEASED_JOB_LOOP";
+
 #[test]
 #[ignore = "takes minutes, and needs a real ZooKeeper"]
 fn each_job_counts_once_through_kills_of_leaders_and_workers() {
     run_if_worker();
-    let mut run = Run::start(Finish::AckWith);
+    let mut run = Run::start(Finish::AckWith, WORKERS);
     run.workers.iter_mut().for_each(Worker::begin);
 
     // Each batch has its own kills, so that the jobs cannot run out while a server restarts.
@@ -70,7 +75,7 @@ fn each_job_counts_once_through_kills_of_leaders_and_workers() {
 fn a_healthy_run_logs_no_warning() {
     run_if_worker();
     for (finish, count) in [(Finish::Ack, 0), (Finish::AckWith, JOBS)] {
-        let mut run = Run::start(finish);
+        let mut run = Run::start(finish, WORKERS);
         (0..JOBS / BATCH).for_each(|_| run.put_batch());
 
         let start = Instant::now();
@@ -89,11 +94,66 @@ fn a_healthy_run_logs_no_warning() {
     }
 }
 
+/// Follows the steps of the changelog. Each tenth job fails at its first attempt.
+#[test]
+#[ignore = "takes minutes, and needs a real ZooKeeper and the last release"]
+fn a_fleet_is_upgraded_and_rolled_back_through_kills_and_does_every_job() {
+    const FLEET: usize = 4;
+    run_if_worker();
+    let mut run = Run::start(Finish::Released, FLEET);
+    let queue = WorkQueue::new(&run.client, QUEUE).unwrap().codec(Utf8);
+    let mut jobs = BTreeSet::new();
+    let mut put = |delay: Duration| {
+        let batch = Vec::from_iter((jobs.len()..jobs.len() + 200).map(|number| number.to_string()));
+        try_join_all(batch.iter().map(|job| queue.put_after(job, delay))).wait().unwrap();
+        jobs.extend(batch);
+    };
+    let mut logs = Vec::new();
+
+    for finish in [Finish::Runner, Finish::Released] {
+        for index in 0..FLEET {
+            put(Duration::ZERO);
+            run.wait_for_backlog(150);
+            // A graceful deploy of this worker, and a crash of the next.
+            logs.push((run.workers[index].finish, run.workers[index].stop()));
+            run.workers[index] = Worker::start(index, &run.ensemble.connect_string(), finish);
+            run.workers[index].begin();
+            let victim = (index + 1) % FLEET;
+            logs.push((run.workers[victim].finish, run.restart_worker(victim)));
+            if finish == Finish::Runner {
+                put(Duration::from_secs(if index == 0 { 3_600 } else { 3 }));
+            }
+            if index == 1 {
+                put(Duration::ZERO);
+                run.restart_leader();
+            }
+        }
+    }
+    run.wait_for_backlog(0);
+    assert!(queue.len().wait().unwrap() >= 200, "the last release was not to see the delayed jobs");
+    queue.end_delays().wait().unwrap();
+    run.wait_for_backlog(0);
+    logs.extend(run.stop_workers().into_iter().map(|log| (Finish::Released, log)));
+
+    let done_by = |wanted| {
+        let lines = logs.iter().filter(move |(finish, _)| *finish == wanted).flat_map(|(_, log)| log.lines());
+        Vec::from_iter(lines.filter_map(|line| line.strip_prefix("done ")).map(str::to_owned))
+    };
+    let (old, new) = (done_by(Finish::Released), done_by(Finish::Runner));
+    println!("{} jobs: {} runs by the last release, and {} by runners", jobs.len(), old.len(), new.len());
+    assert!(!old.is_empty() && !new.is_empty());
+    assert_eq!(BTreeSet::from_iter(old.into_iter().chain(new)), jobs);
+    assert_eq!((queue.len().wait(), queue.dead_letters().len().wait()), (Ok(0), Ok(0)));
+}
+
 /// How a worker finishes a job.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq)]
 enum Finish {
     Ack,
     AckWith,
+    Runner,
+    /// In the loop of the last release.
+    Released,
 }
 
 impl Finish {
@@ -101,6 +161,8 @@ impl Finish {
         match self {
             Self::Ack => "ack",
             Self::AckWith => "ack_with",
+            Self::Runner => "runner",
+            Self::Released => "released",
         }
     }
 }
@@ -110,24 +172,23 @@ struct Run {
     workers: Vec<Worker>,
     client: Client,
     ensemble: Ensemble,
-    finish: Finish,
     deadline: Instant,
 }
 
 impl Run {
     /// Returns when all workers are connected. They have not begun.
-    fn start(finish: Finish) -> Self {
+    fn start(finish: Finish, workers: usize) -> Self {
         // With the default tick of the tests, a follower on a loaded machine can lose its leader.
         let ensemble = Builder::new().tick_time(Duration::from_secs(2)).start_ensemble(3).unwrap();
         let servers = ensemble.connect_string();
         let client = zk_blocking::builder(&servers).unwrap().request_timeout(STEP_LIMIT).connect().wait().unwrap();
-        let workers: Vec<_> = (0..WORKERS).map(|index| Worker::start(index, &servers, finish)).collect();
+        let workers: Vec<_> = (0..workers).map(|index| Worker::start(index, &servers, finish)).collect();
         wait_until("all workers are connected", || workers.iter().all(|worker| worker.log().contains("ready\n")));
-        Self { workers, client, ensemble, finish, deadline: Instant::now() + RUN_LIMIT }
+        Self { workers, client, ensemble, deadline: Instant::now() + RUN_LIMIT }
     }
 
     fn put_batch(&self) {
-        let queue = WorkQueue::new(&self.client, QUEUE).unwrap().exact();
+        let queue = WorkQueue::new(&self.client, QUEUE).unwrap();
         try_join_all((0..BATCH).map(|_| queue.put(b"job").into_future())).wait().unwrap();
     }
 
@@ -145,10 +206,14 @@ impl Run {
         }
     }
 
-    fn restart_worker(&mut self, index: usize) {
-        self.workers[index].kill();
-        self.workers[index] = Worker::start(index, &self.ensemble.connect_string(), self.finish);
-        self.workers[index].begin();
+    /// Returns the log of the killed worker.
+    fn restart_worker(&mut self, index: usize) -> String {
+        let worker = &mut self.workers[index];
+        worker.kill();
+        let log = worker.log();
+        *worker = Worker::start(index, &self.ensemble.connect_string(), worker.finish);
+        worker.begin();
+        log
     }
 
     fn restart_leader(&self) {
@@ -160,11 +225,7 @@ impl Run {
     /// Asserts that each worker exits with success, and returns their logs.
     fn stop_workers(&mut self) -> Vec<String> {
         self.workers.iter_mut().for_each(|worker| worker.process.stdin = None);
-        let wait = |worker: &mut Worker| {
-            assert!(worker.process.wait().unwrap().success(), "{}", worker.log());
-            worker.log()
-        };
-        self.workers.iter_mut().map(wait).collect()
+        self.workers.iter_mut().map(Worker::stop).collect()
     }
 
     fn count(&self) -> usize {
@@ -177,14 +238,19 @@ impl Run {
 struct Worker {
     process: Child,
     log: PathBuf,
+    finish: Finish,
 }
 
 impl Worker {
     fn start(index: usize, servers: &str, finish: Finish) -> Self {
         let test = thread::current().name().expect("a test's thread has its name").to_owned();
         let log = PathBuf::from(format!("{}/{test}-{index}.log", env!("CARGO_TARGET_TMPDIR")));
-        let process = Command::new(env::current_exe().unwrap())
-            .args([&test, "--exact", "--ignored", "--nocapture"])
+        let (program, args) = match finish {
+            Finish::Released => (env::var(RELEASED_VARIABLE).expect(RELEASED_VARIABLE).into(), vec![servers]),
+            _ => (env::current_exe().unwrap(), vec![&test, "--exact", "--ignored", "--nocapture"]),
+        };
+        let process = Command::new::<PathBuf>(program)
+            .args(args)
             .env(SERVERS_VARIABLE, servers)
             .env(FINISH_VARIABLE, finish.name())
             .stdin(Stdio::piped())
@@ -192,11 +258,17 @@ impl Worker {
             .stderr(File::create(&log).unwrap())
             .spawn()
             .unwrap();
-        Self { process, log }
+        Self { process, log, finish }
     }
 
     fn begin(&mut self) {
         self.process.stdin.as_ref().unwrap().write_all(b"\n").unwrap();
+    }
+
+    /// Asserts that the worker exits with success, and returns its log.
+    fn stop(&mut self) -> String {
+        assert!(self.process.wait().unwrap().success(), "{}", self.log());
+        self.log()
     }
 
     fn kill(&mut self) {
@@ -220,16 +292,35 @@ impl Drop for Worker {
 /// In a worker process, works and exits.
 fn run_if_worker() {
     let Ok(servers) = env::var(SERVERS_VARIABLE) else { return };
-    let is_counted = env::var(FINISH_VARIABLE).unwrap() == Finish::AckWith.name();
+    let finish = env::var(FINISH_VARIABLE).unwrap();
     tracing_subscriber::fmt().with_ansi(false).with_writer(io::stderr).init();
-    work(&servers, is_counted).unwrap();
+    if finish == Finish::Runner.name() {
+        run_jobs(&servers).unwrap();
+    } else {
+        work(&servers, finish == Finish::AckWith.name()).unwrap();
+    }
     process::exit(0);
+}
+
+#[tokio::main(flavor = "current_thread")]
+async fn run_jobs(servers: &str) -> Result<(), Error> {
+    let client = zk_tokio::builder(servers)?.connect_lazy();
+    let runner = WorkQueue::new(&client, QUEUE)?.codec(Utf8).work(async |job| {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        if job.ends_with('0') && job.attempt() == 1 {
+            return Err(JobError::from("the first attempt fails"));
+        }
+        // One write, so that no line of the log's thread gets into it.
+        Ok(io::stderr().write_all(format!("done {}\n", *job).as_bytes())?)
+    });
+    runner.concurrency(2).until(tokio::task::spawn_blocking(wait_for_end_of_input)).await?;
+    client.close().await
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn work(servers: &str, is_counted: bool) -> Result<(), Error> {
     let client = zk_tokio::builder(servers)?.connect_lazy();
-    let queue = WorkQueue::new(&client, QUEUE)?.among(2 * WORKERS);
+    let queue = WorkQueue::new(&client, QUEUE)?;
     let done = AtomicNumber::new(&client, COUNTER)?;
     client.connected().await?;
     eprintln!("ready");

@@ -4,13 +4,18 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.Executors;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
+import org.apache.curator.framework.recipes.queue.QueueBuilder;
+import org.apache.curator.framework.recipes.queue.QueueConsumer;
+import org.apache.curator.framework.recipes.queue.QueueSerializer;
 import org.apache.curator.framework.recipes.queue.SimpleDistributedQueue;
+import org.apache.curator.framework.state.ConnectionState;
 import org.apache.curator.retry.ExponentialBackoffRetry;
 import org.apache.curator.retry.RetryOneTime;
 
@@ -27,7 +32,7 @@ final class Contention {
         String row = args[0];
         int workers = Integer.parseInt(args[3]);
         List<CuratorFramework> clients = new ArrayList<>();
-        for (int i = 0; i < (row.equals("number") ? 1 : workers); i++) {
+        for (int i = 0; i < (row.equals("number") || row.equals("jobs") ? 1 : workers); i++) {
             CuratorFramework client = CuratorFrameworkFactory.newClient(args[1], new RetryOneTime(1000));
             client.start();
             clients.add(client);
@@ -35,9 +40,13 @@ final class Contention {
         for (CuratorFramework client : clients) {
             client.blockUntilConnected();
         }
-        for (int i = 0; i < workers; i++) {
-            Callable<Boolean> operation = operation(row, clients.get(i % clients.size()), args[2]);
-            new Thread(() -> repeat(operation)).start();
+        if (row.equals("jobs")) {
+            consume(clients.get(0), args[2], workers);
+        } else {
+            for (int i = 0; i < workers; i++) {
+                Callable<Boolean> operation = operation(row, clients.get(i % clients.size()), args[2]);
+                new Thread(() -> repeat(operation)).start();
+            }
         }
         System.out.println("ready");
         BufferedReader input = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -45,6 +54,35 @@ final class Contention {
             System.out.println(OPERATIONS.get());
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    /** Runs empty jobs from a DistributedQueue with a lock path, on a pool of threads. */
+    private static void consume(CuratorFramework client, String path, int threads) throws Exception {
+        QueueConsumer<byte[]> consumer = new QueueConsumer<>() {
+            @Override
+            public void consumeMessage(byte[] job) {
+                OPERATIONS.incrementAndGet();
+            }
+
+            @Override
+            public void stateChanged(CuratorFramework client, ConnectionState state) {}
+        };
+        QueueSerializer<byte[]> serializer = new QueueSerializer<>() {
+            @Override
+            public byte[] serialize(byte[] job) {
+                return job;
+            }
+
+            @Override
+            public byte[] deserialize(byte[] data) {
+                return data;
+            }
+        };
+        QueueBuilder.builder(client, consumer, serializer, path)
+            .lockPath(path + "-claims")
+            .executor(Executors.newFixedThreadPool(threads))
+            .buildQueue()
+            .start();
     }
 
     /** Returns one operation of a worker, which tells whether it has succeeded. */

@@ -138,7 +138,7 @@ fn candidates() -> Vec<Candidate> {
         curator.variant("curator", "curator-cache"),
         curator.variant("curator-warm", "curator-cache-warm"),
         curator.variant("curator-tree-cache", "tree-cache"),
-        Candidate::new("kazoo", find_kazoo(), Speed::Slow, BASIC).and(&[Tree]),
+        Candidate::new("kazoo", find_kazoo("client.py"), Speed::Slow, BASIC).and(&[Tree]),
     ]
 }
 

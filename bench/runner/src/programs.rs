@@ -84,11 +84,11 @@ pub(crate) fn build_java(class: &str, libraries: &[&str]) -> Result<Vec<String>,
     Ok(["java", "-Xmx2g", "-cp", &class_path, class].map(str::to_owned).into())
 }
 
-/// Returns the command of the Python client, if kazoo is installed.
-pub(crate) fn find_kazoo() -> Result<Vec<String>, String> {
+/// Returns the command of a Python client, if kazoo is installed.
+pub(crate) fn find_kazoo(script: &str) -> Result<Vec<String>, String> {
     let python = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/foreign/bin/python");
     let python = if python.exists() { python } else { PathBuf::from("python3") };
     run_build(Command::new(&python).args(["-c", "import kazoo"]))
         .map_err(|_| "there is no kazoo; .ci/install foreign gets it".to_owned())?;
-    Ok(vec![python.display().to_string(), sources().join("kazoo/client.py").display().to_string()])
+    Ok(vec![python.display().to_string(), sources().join("kazoo").join(script).display().to_string()])
 }

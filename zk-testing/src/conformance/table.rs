@@ -427,6 +427,7 @@ define_scenarios! {
         an_item_claimed_too_often_becomes_a_dead_letter,
         an_item_is_removed_by_its_id_unless_it_is_claimed,
         writes_of_a_worker_are_refused_when_its_claim_is_lost,
+        a_runner_does_delayed_and_failing_jobs,
         removing_by_id_does_not_list_a_long_queue_each_time needs [InMemoryServer],
     }
 }

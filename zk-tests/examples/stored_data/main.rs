@@ -4,7 +4,8 @@
 //!
 //! `stored_data SERVER writer` and `stored_data SERVER reader` run at the same time, each with the
 //! other's output as its input. They go through the same [cases](Process::case) in step. The reader
-//! names each case that fails on standard error.
+//! names each case that fails on standard error. The further argument `format-2` selects the cases
+//! that releases before 0.3 do not have.
 //!
 //! The cases run on a real server, while the writer still holds its locks, claims and memberships.
 //! The stage fails if a recipe with a format of its own, or a layout, has no case. The reader also
@@ -96,7 +97,9 @@ fn noon() -> SystemTime {
 
 fn main() -> Fallible<ExitCode> {
     let arguments: Vec<String> = env::args().collect();
-    let [_, server, role] = &arguments[..] else { return Err("usage: stored_data SERVER writer|reader".into()) };
+    let [_, server, role, set @ ..] = &arguments[..] else {
+        return Err("usage: stored_data SERVER writer|reader [format-2]".into());
+    };
     let process = Process {
         server: server.clone(),
         role: role.clone(),
@@ -105,8 +108,12 @@ fn main() -> Fallible<ExitCode> {
         passed: Cell::new(0),
         failed: Cell::new(0),
     };
-    for family in [locks::cases, membership::cases, queues::cases, data::cases, credentials::cases] {
-        family(&process)?;
+    if set == ["format-2"] {
+        queues::jobs(&process)?;
+    } else {
+        for family in [locks::cases, membership::cases, queues::cases, data::cases, credentials::cases] {
+            family(&process)?;
+        }
     }
     process.client.close().wait()?;
     if role != "writer" {

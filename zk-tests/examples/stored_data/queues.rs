@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zk_blocking::recipes::{
-    DelayQueue, IdQueue, Item, PriorityLayout, PriorityQueue, Queue, QueueLayout, WorkLayout, WorkQueue,
+    DelayQueue, IdQueue, Item, JobError, PriorityLayout, PriorityQueue, Queue, QueueLayout, Utf8, WorkLayout, WorkQueue,
 };
 
 use crate::{Fallible, HOUR, POLL_INTERVAL, Process, noon};
@@ -28,7 +28,7 @@ pub(crate) fn cases(process: &Process) -> Fallible {
         let new = |path: String| WorkQueue::new(client, &path).map(|queue| queue.layout(layout).divert_after(3));
         work_queue(process, &new(format!("/work-{layout:?}"))?, free_items);
         let claims = format!("/claims-{layout:?}");
-        work_queue(process, &new(format!("/work-{layout:?}-exact"))?.exact().claims_below(&claims)?, free_items);
+        work_queue(process, &new(format!("/work-{layout:?}-exact"))?.claims_below(&claims)?, free_items);
     }
     id_queue(process)
 }
@@ -137,6 +137,38 @@ fn id_queue(process: &Process) -> Fallible {
         while queue.remove("claimed").await? == 0 {
             process.client.sleep(POLL_INTERVAL).await?;
         }
+        Ok(())
+    });
+    Ok(())
+}
+
+/// Delayed items, and the reasons of dead letters.
+pub(crate) fn jobs(process: &Process) -> Fallible {
+    let queue = WorkQueue::new(&process.client, "/jobs")?.codec(Utf8);
+    let write = async {
+        queue.put_after(&"scheduled".into(), 2 * HOUR).await?;
+        queue.put_all(&["retried".into(), "dead".into()]).await?;
+        let is_diverted = async {
+            while queue.dead_letters().is_empty().await == Ok(true) {
+                _ = process.client.sleep(POLL_INTERVAL).await;
+            }
+        };
+        let fail = |job: &str| {
+            if job == "dead" { JobError::permanent("invalid") } else { JobError::retry_after(HOUR, "busy") }
+        };
+        Ok(queue.work(async |job| Err(fail(&job))).until(is_diverted).await?)
+    };
+    process.case(queue.path(), write, async {
+        let queue = queue.clone().divert_after(3);
+        assert!(queue.len().await? == 2 && queue.try_take().await?.is_none());
+        queue.end_delays().await?;
+        for (data, count) in [("retried", 2), ("scheduled", 1)] {
+            let delivery = queue.try_take().await?.ok_or("an item is missing")?;
+            assert_eq!((text(delivery.item()).as_str(), delivery.count()), (data, Some(count)));
+            delivery.ack().await?;
+        }
+        let letter = queue.dead_letters().try_take().await?.ok_or("no dead letter")?;
+        assert_eq!(letter.reason().await?.as_deref(), Some("attempt 1: invalid"));
         Ok(())
     });
     Ok(())

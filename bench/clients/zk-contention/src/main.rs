@@ -55,6 +55,11 @@ async fn main() -> Result {
     // These two rows measure concurrent callers of one client. In the others, each worker stands
     // for a separate process.
     let shares_session = matches!(row.as_str(), "number" | "writes");
+    if row.starts_with("jobs") {
+        let client = zk_tokio::connect(server).await?;
+        thread::spawn(report);
+        return recipes::jobs(&client, path, total).await;
+    }
     let clients = connect(server, total, shares_session).await?;
     let batcher = WriteBatcher::new(&clients[0]);
     let mut running = JoinSet::new();
@@ -64,9 +69,8 @@ async fn main() -> Result {
             ("recipe", "lock-default") => running.spawn(recipes::lock(worker, |lock| lock)),
             ("recipe", "lock") => running.spawn(recipes::lock(worker, Lock::fast_handover)),
             ("recipe", "semaphore") => running.spawn(recipes::semaphore(worker)),
-            ("recipe", "work-queue") => running.spawn(recipes::work_queue(worker, None)),
-            // Each worker takes a random one of the first 64 items.
-            ("recipe", "work-queue-among") => running.spawn(recipes::work_queue(worker, Some(64))),
+            ("recipe", "work-queue") => running.spawn(recipes::work_queue(worker, |queue| queue.among(1))),
+            ("recipe", "work-queue-among") => running.spawn(recipes::work_queue(worker, |queue| queue)),
             ("recipe", "queue") => running.spawn(recipes::queue(worker)),
             ("recipe", "number") => running.spawn(recipes::number(worker)),
             ("recipe", "writes") => running.spawn(recipes::batched_writes(worker, batcher.clone())),

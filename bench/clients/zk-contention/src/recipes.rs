@@ -2,8 +2,8 @@
 
 use bench_harness::SMALL_DATA;
 use zk_tokio::{
-    Error, ErrorKind,
-    recipes::{AtomicNumber, Lock, Queue, Semaphore, Taken, WorkQueue, WriteBatcher},
+    Client, Error, ErrorKind,
+    recipes::{AtomicNumber, Lock, Queue, Raw, Semaphore, Taken, WorkQueue, WriteBatcher},
     request::Op,
 };
 
@@ -29,12 +29,17 @@ pub(crate) async fn semaphore(worker: Worker) -> Result {
     }
 }
 
-/// Takes items in order, or with `among: Some(n)` any of the first `n`.
-pub(crate) async fn work_queue(worker: Worker, among: Option<usize>) -> Result {
-    let mut queue = WorkQueue::new(&worker.client, &worker.path)?;
-    if let Some(first) = among {
-        queue = queue.among(first);
-    }
+/// Runs `tasks` empty jobs at a time. Counts a job when its handler runs, as for the other libraries.
+pub(crate) async fn jobs(client: &Client, path: &str, tasks: usize) -> Result {
+    let runner = WorkQueue::new(client, path)?.codec(Raw).work(async |_| -> Result {
+        count_operations(1);
+        Ok(())
+    });
+    Ok(runner.concurrency(tasks).until(std::future::pending::<()>()).await?)
+}
+
+pub(crate) async fn work_queue(worker: Worker, configure: fn(WorkQueue) -> WorkQueue) -> Result {
+    let queue = configure(WorkQueue::new(&worker.client, &worker.path)?);
     loop {
         count_if_applied(queue.take().await?.ack().await)?;
     }

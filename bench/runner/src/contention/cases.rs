@@ -1,14 +1,17 @@
 //! The cases of the workload `contention`: the recipes that workers compete for, and their nodes.
 
+use std::time::Duration;
+
 use bench_harness::SMALL_DATA;
+use futures_util::future::try_join_all;
 use zk_blocking::{
     Client, Wait,
     code::CreateMode,
-    recipes::WorkQueue,
+    recipes::{Raw, WorkLayout, WorkQueue},
     request::{Create2, Op},
 };
 
-use self::Variant::{Baseline, Curator, Plain, Recipe};
+use self::Variant::{Baseline, Curator, Kazoo, Plain, Recipe};
 use crate::{Result, options::Options, servers::write_in_bulk};
 
 /// The name that selects all cases, and with which the name of each begins.
@@ -38,6 +41,7 @@ pub(crate) enum Variant {
     /// One request per write, for comparison with `WriteBatcher`.
     Plain,
     Curator,
+    Kazoo,
 }
 
 /// The nodes that the runner creates below a run's path before the workers start.
@@ -47,12 +51,19 @@ enum Nodes {
     /// The items of a `Queue` in its native layout, or of Curator's `SimpleDistributedQueue`.
     Queue,
     WorkQueue,
+    /// A work queue in each library's own layout, `backlog` times as long as usual. This project's
+    /// also gets `delayed` items, which are due during the next day but one.
+    Jobs { backlog: usize, delayed: u32 },
     /// A node for each worker.
     PerWorker,
 }
 
 const fn case(name: &'static str, title: &'static str, variants: &'static [Variant], nodes: Nodes) -> Case {
     Case { name, title, workers: &[1, 5, 20, 100], variants, nodes }
+}
+
+const fn jobs(name: &'static str, title: &'static str, variants: &'static [Variant], backlog: usize, delayed: u32) -> Case {
+    Case { name, title, workers: &[1, 16], variants, nodes: Nodes::Jobs { backlog, delayed } }
 }
 
 /// In a title, `among(n)` means that each worker takes a random one of the first `n` items.
@@ -63,7 +74,10 @@ pub(crate) const CASES: &[Case] = &[
     case("contention-semaphore", "Semaphore of 5", &[Recipe, Curator], Nodes::Nothing),
     case("contention-queue", "Queue, among(8)", &[Recipe, Curator], Nodes::Queue),
     case("contention-work-queue", "WorkQueue, in order", &[Recipe, Baseline], Nodes::WorkQueue),
-    case("contention-work-queue-among", "WorkQueue, among(64)", &[Recipe, Baseline], Nodes::WorkQueue),
+    case("contention-work-queue-among", "WorkQueue, default", &[Recipe, Baseline], Nodes::WorkQueue),
+    jobs("contention-jobs", "Jobs, one session", &[Recipe, Curator, Kazoo], 1, 1_000),
+    jobs("contention-jobs-backlog", "Jobs, 10 times the backlog", &[Recipe], 10, 1_000),
+    jobs("contention-jobs-delayed", "Jobs, 10 times the delayed", &[Recipe], 1, 10_000),
     Case {
         workers: &[1, 5, 20, 64, 100],
         ..case("contention-number", "AtomicNumber, one session", &[Recipe, Curator], Nodes::Nothing)
@@ -75,7 +89,7 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 impl Variant {
-    pub(crate) const ALL: [Self; 4] = [Recipe, Baseline, Curator, Plain];
+    pub(crate) const ALL: [Self; 5] = [Recipe, Baseline, Curator, Kazoo, Plain];
 
     /// Returns the client name that stands for this variant in the results and in `--clients`.
     pub(crate) fn client(self) -> &'static str {
@@ -84,6 +98,7 @@ impl Variant {
             Baseline => "baseline",
             Plain => "plain-writes",
             Curator => "curator",
+            Kazoo => "kazoo",
         }
     }
 
@@ -119,6 +134,10 @@ impl Case {
             }
             Nodes::Queue => fill_queue(client, path, variant, items)?,
             Nodes::WorkQueue => fill_work_queue(client, path, items)?,
+            Nodes::Jobs { backlog, delayed } => {
+                fill_job_queue(client, path, variant, backlog * items, delayed)?;
+                return Ok(Some((backlog * items) as u64));
+            }
         }
         Ok(Some(items as u64))
     }
@@ -128,7 +147,7 @@ fn fill_queue(client: &Client, path: &str, variant: Variant, items: usize) -> Re
     // Names the items as each queue does: `qn-` for Curator, `e-<UUID>-` for ours.
     let prefix = |item: usize| match variant {
         Curator => format!("{path}/qn-"),
-        Recipe | Baseline | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
+        Recipe | Baseline | Kazoo | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
     };
     let prefixes: Vec<_> = (0..items).map(prefix).collect();
     let creates = prefixes.iter().map(|prefix| Create2::new(prefix, &SMALL_DATA));
@@ -142,6 +161,28 @@ fn fill_work_queue(client: &Client, path: &str, items: usize) -> Result<()> {
     let queue = WorkQueue::new(client, path)?;
     for chunk in vec![&SMALL_DATA[..]; items].chunks(500) {
         queue.put_all(chunk).wait()?;
+    }
+    Ok(())
+}
+
+fn fill_job_queue(client: &Client, path: &str, variant: Variant, items: usize, delayed: u32) -> Result<()> {
+    const DAY: Duration = Duration::from_hours(24);
+    let queue = WorkQueue::new(client, path)?;
+    match variant {
+        // In this layout, a batch would be one item.
+        Curator => {
+            let queue = queue.layout(WorkLayout::Curator);
+            try_join_all((0..items).map(|_| queue.put(&SMALL_DATA))).wait()?;
+        }
+        Kazoo => {
+            let queue = queue.layout(WorkLayout::Kazoo);
+            vec![&SMALL_DATA[..]; items].chunks(500).try_for_each(|chunk| queue.put_all(chunk).wait())?;
+        }
+        Recipe | Baseline | Plain => {
+            fill_work_queue(client, path, items)?;
+            let (queue, data) = (queue.codec(Raw), SMALL_DATA.to_vec().into());
+            try_join_all((0..delayed).map(|number| queue.put_after(&data, DAY + DAY * number / delayed))).wait()?;
+        }
     }
     Ok(())
 }

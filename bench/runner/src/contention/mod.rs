@@ -149,6 +149,7 @@ impl Bench {
     fn program(&self, variant: Variant) -> Result<Vec<String>, String> {
         let flavour = match variant {
             Variant::Curator => return self.curator.clone(),
+            Variant::Kazoo => return programs::find_kazoo("jobs.py"),
             Variant::Recipe => "recipe",
             Variant::Baseline => "baseline",
             Variant::Plain => "plain",

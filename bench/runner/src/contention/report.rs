@@ -106,7 +106,7 @@ fn class(variant: Variant) -> &'static str {
     match variant {
         Variant::Recipe => "ours",
         Variant::Baseline => "baseline",
-        Variant::Curator | Variant::Plain => "peer",
+        Variant::Curator | Variant::Kazoo | Variant::Plain => "peer",
     }
 }
 

@@ -194,7 +194,7 @@ fn discovery(client: &Client) -> Result<Discovery, Error> {
 }
 
 pub(super) fn queue(client: &Client) -> Result<WorkQueue, Error> {
-    Ok(WorkQueue::new(client, "/mails")?.exact())
+    WorkQueue::new(client, "/mails")
 }
 
 async fn read_configuration(client: Client) -> Result<(), Error> {

@@ -8,7 +8,7 @@ use zk_blocking::{
     ErrorCode,
     acl::digest_id,
     path,
-    recipes::{Lock, WorkQueue},
+    recipes::{Lock, Utf8, WorkQueue},
 };
 use zk_testing::ensemble::Builder;
 
@@ -48,6 +48,29 @@ fn sequence_numbers_continue_in_a_copy() {
             assert_eq!(zk.ok(&format!("create --sequential {copy}/ids/id-")), format!("{copy}/ids/id-0000000006\n"));
         }
     });
+}
+
+#[test]
+fn a_copy_of_a_work_queue_has_its_delayed_items_with_their_keys_and_attempts() {
+    let (server, zk) = in_memory();
+    let client = zk_blocking::connect(&server.connect_string()).unwrap();
+    let queue = |root: &str| WorkQueue::new(&client, &format!("{root}/jobs")).unwrap().codec(Utf8).divert_after(9);
+    queue("/old").put(&"retried".into()).wait().unwrap();
+    let delivery = queue("/old").take().wait().unwrap();
+    let key = delivery.item().key().unwrap().to_owned();
+    delivery.nack_after(Duration::from_hours(1)).wait().unwrap();
+
+    stderr_of_success(zk.run("mirror /old /mirrored"));
+    zk.ok("cp -r /old /copied");
+    zk.run_with_stdin("import /imported", zk.ok("export /old")).ok();
+
+    for copy in ["/mirrored", "/copied", "/imported"].map(queue) {
+        copy.put_after(&"later".into(), Duration::from_hours(2)).wait().unwrap();
+        assert!(copy.len().wait() == Ok(2) && copy.try_take().wait().unwrap().is_none());
+        copy.end_delays().wait().unwrap();
+        let delivery = copy.take().wait().unwrap();
+        assert_eq!((delivery.item().key(), delivery.count()), (Some(key.as_str()), Some(2)));
+    }
 }
 
 #[test]

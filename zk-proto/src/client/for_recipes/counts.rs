@@ -10,12 +10,14 @@ pub(crate) struct RecipeCounts {
     pub(crate) leaderships_lost: u64,
     /// Failures to keep a node in existence, such as a service registration.
     pub(crate) kept_node_failures: u64,
+    pub(crate) job_failures: u64,
+    pub(crate) dead_letters: u64,
 }
 
 impl RecipeCounts {
     pub(super) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
-        let Self { locks_lost, leaderships_lost, kept_node_failures } = *self;
-        Metrics { locks_lost, leaderships_lost, kept_node_failures, ..metrics }
+        let Self { locks_lost, leaderships_lost, kept_node_failures, job_failures, dead_letters } = *self;
+        Metrics { locks_lost, leaderships_lost, kept_node_failures, job_failures, dead_letters, ..metrics }
     }
 }
 

@@ -4,6 +4,7 @@ use core::time::Duration;
 
 use super::{
     WhenFull,
+    entries::name_format::Label,
     work::{Delivery, WorkQueue},
 };
 use crate::{
@@ -67,11 +68,6 @@ impl IdQueue {
         Self(self.0.acl(acl))
     }
 
-    /// Lets a put find out its result after a lost reply: see [`WorkQueue::exact`].
-    pub fn exact(self) -> Self {
-        Self(self.0.exact())
-    }
-
     /// Retries a put whose result is unknown: see [`WorkQueue::put_again`].
     pub fn put_again(self) -> Self {
         Self(self.0.put_again())
@@ -87,7 +83,7 @@ impl IdQueue {
         Self(self.0.keep_list_above(entries))
     }
 
-    /// Picks at random among the first items: see [`WorkQueue::among`].
+    /// Limits the choice of competing workers: see [`WorkQueue::among`].
     pub fn among(self, first: usize) -> Self {
         Self(self.0.among(first))
     }
@@ -114,8 +110,8 @@ impl IdQueue {
     /// As [`WorkQueue::put`], and [`ErrorKind::Invalid`] if `id` contains `/` or `|`.
     #[doc(alias = "push")]
     pub async fn put(&self, id: &str, data: &[u8]) -> Result<(), Error> {
-        validate_id(id).map_err(self.0.at("IdQueue::put"))?;
-        self.0.put_with_id(id, data).await.map_err(self.0.at("IdQueue::put"))
+        validate_id(id).map_err(self.0.raw.at("IdQueue::put"))?;
+        self.0.raw.store.put(Label::Id(id), &[data]).await.map_err(self.0.raw.at("IdQueue::put"))
     }
 
     /// Deletes the items with this id that no worker has claimed, and returns how many there were.
@@ -128,8 +124,8 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn remove(&self, id: &str) -> Result<usize, Error> {
-        validate_id(id).map_err(self.0.at("IdQueue::remove"))?;
-        self.0.remove(id).await.map_err(self.0.at("IdQueue::remove"))
+        validate_id(id).map_err(self.0.raw.at("IdQueue::remove"))?;
+        self.0.raw.remove(id).await.map_err(self.0.raw.at("IdQueue::remove"))
     }
 
     /// Waits for a free item and claims it: see [`WorkQueue::take`].
@@ -141,7 +137,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn take(&self) -> Result<Delivery, Error> {
-        self.0.take().await.map_err(self.0.at("IdQueue::take"))
+        self.0.take().await.map_err(self.0.raw.at("IdQueue::take"))
     }
 
     /// Waits up to `limit` for an item: see [`WorkQueue::take_timeout`].
@@ -152,7 +148,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, Error> {
-        self.0.take_timeout(limit).await.map_err(self.0.at("IdQueue::take_timeout"))
+        self.0.take_timeout(limit).await.map_err(self.0.raw.at("IdQueue::take_timeout"))
     }
 
     /// Takes an item only if one is free: see [`WorkQueue::try_take`].
@@ -163,7 +159,7 @@ impl IdQueue {
     ///
     #[doc = burst_docs!(takes)]
     pub async fn try_take(&self) -> Result<Option<Delivery>, Error> {
-        self.0.try_take().await.map_err(self.0.at("IdQueue::try_take"))
+        self.0.try_take().await.map_err(self.0.raw.at("IdQueue::try_take"))
     }
 
     /// Returns the number of entries: see [`WorkQueue::len`].
@@ -172,7 +168,7 @@ impl IdQueue {
     ///
     /// As [`WorkQueue::len`].
     pub async fn len(&self) -> Result<usize, Error> {
-        self.0.len().await.map_err(self.0.at("IdQueue::len"))
+        self.0.len().await.map_err(self.0.raw.at("IdQueue::len"))
     }
 
     /// Returns whether the queue has no entries: see [`WorkQueue::is_empty`].
@@ -181,7 +177,7 @@ impl IdQueue {
     ///
     /// As [`WorkQueue::len`].
     pub async fn is_empty(&self) -> Result<bool, Error> {
-        self.0.is_empty().await.map_err(self.0.at("IdQueue::is_empty"))
+        self.0.is_empty().await.map_err(self.0.raw.at("IdQueue::is_empty"))
     }
 }
 

@@ -17,7 +17,7 @@ use std::sync::{Arc, PoisonError};
 use super::{
     entries::{
         item::WhenFull,
-        store::{ForeignCount, Store, TIMED_OUT_UNAPPLIED, WatchedChildren, in_one_session, num_children},
+        store::{ForeignCount, Store, WatchedChildren, in_one_session, num_children},
     },
     slots::{Admission, Count, Slot, Slots},
 };
@@ -53,10 +53,7 @@ impl Store {
         let slots = Slots::of_queue(&self.client, &self.path, limit);
         // The request timeout does not apply to the wait for room. The item has not been sent yet,
         // so a timeout is reported as not applied.
-        let slot = match self.client.with_request_timeout(self.try_reserve(&slots, entries, when_full)).await {
-            Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }) => return Err(TIMED_OUT_UNAPPLIED.into()),
-            result => result?,
-        };
+        let slot = self.before_request_timeout(self.try_reserve(&slots, entries, when_full)).await?;
         match (slot, when_full) {
             (Some(slot), _) => Ok(Some(slot)),
             (None, WhenFull::Refuse) => Err(ErrorKind::QueueFull.into()),

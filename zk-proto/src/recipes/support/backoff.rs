@@ -88,10 +88,14 @@ pub(crate) fn throttling_backoff(client: &Client) -> Sleep {
 /// Returns a random time from half of `delay` to all of it, so that clients that the server has
 /// refused together do not retry together.
 pub(crate) fn jittered(client: &Client, delay: Duration) -> Duration {
+    delay - random_duration(client, delay / 2)
+}
+
+/// Returns a random time from zero to nearly all of `longest`.
+pub(crate) fn random_duration(client: &Client, longest: Duration) -> Duration {
     let mut random = [0; 8];
     client.fill_random(&mut random);
-    let jitter = random_fraction(delay / 2, u64::from_be_bytes(random));
-    delay - jitter
+    random_fraction(longest, u64::from_be_bytes(random))
 }
 
 /// Returns `whole * random / 2^64`: from zero to nearly all of `whole`.

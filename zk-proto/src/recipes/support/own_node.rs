@@ -271,12 +271,13 @@ impl OwnNode {
         }
     }
 
-    /// Deletes the node in the background when `timer` fires. The wait neither keeps the session
-    /// open nor delays `close`.
-    pub(crate) fn delete_after(mut self, timer: Sleep) {
+    /// Deletes the node in the background when `timer` fires, and keeps `kept` until then. The wait
+    /// neither keeps the session open nor delays `close`.
+    pub(crate) fn delete_after(mut self, timer: Sleep, kept: impl Send + 'static) {
         let session = self.session;
         let Some(node) = self.take_for_removal() else { return };
         self.client.spawn(move |client| async move {
+            let _kept = kept;
             first! {
                 // Closing the session deletes the node.
                 () = wait_for_close(&client) => {},

@@ -53,6 +53,10 @@ impl Number {
         }
     }
 
+    pub(crate) fn value(self) -> i32 {
+        self.value
+    }
+
     pub(crate) fn has_ambiguous_sign(self) -> bool {
         self.has_ambiguous_sign
     }

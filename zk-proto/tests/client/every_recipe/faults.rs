@@ -81,12 +81,12 @@ fn allowed_roots(name: &str) -> &'static [&'static str] {
         // The batcher has no path of its own. The test's first call creates `/a0`.
         "write_batcher" => &["/a0"],
         // Options that need a sibling node.
-        "exact_queue" | "exact_puts" => &["/a", "/a-receipts"],
+        "exact_queue" | "exact_puts" | "work_queue" | "work_queue_of_kazoo" => &["/a", "/a-receipts"],
         "queue_in_turn" => &["/a", "/a-turn"],
         "exact_number" | "exact_updates" => &["/a", "/a-ops"],
         // Layouts of other libraries. In Curator's, claim nodes cannot be children of the queue.
         "semaphore_of_kazoo" => &["/a", "/a-__lock__"],
-        "id_queue" => &["/a", "/a-claims"],
+        "id_queue" => &["/a", "/a-claims", "/a-receipts"],
         _ => &["/a"],
     }
 }

@@ -173,7 +173,7 @@ fn a_work_queue_delivers_each_item_once() {
         for counts_claims in [false, true] {
             let queue = |client: &Client| {
                 let queue = WorkQueue::new(client, "/q").unwrap().layout(layout);
-                if counts_claims { queue.exact().divert_after(8).among(100) } else { queue }
+                if counts_claims { queue.divert_after(8) } else { queue }
             };
             assert_each_item_arrives_once(
                 &format!("{layout:?}, counts claims: {counts_claims}"),

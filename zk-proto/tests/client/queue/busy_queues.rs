@@ -15,12 +15,11 @@ use std::{
 use tokio::{task::JoinSet, time::sleep};
 use zk_proto::{
     Client,
-    code::OpCode,
     recipes::{Item, Queue, Taken, WorkQueue},
 };
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
 
-use crate::support::cluster::{ROUND_TRIP, child_count, sleep_secs};
+use crate::support::cluster::{ROUND_TRIP, child_count};
 
 const WARM_UP_ROUND_TRIPS: u32 = 20;
 const MEASURED_ROUND_TRIPS: u32 = 40;
@@ -44,11 +43,11 @@ fn work_queue(client: &Client) -> WorkQueue {
 }
 
 fn worker_in_order(client: &Client) -> Consumer {
-    Consumer::Work(work_queue(client))
+    Consumer::Work(work_queue(client).among(1))
 }
 
-fn worker_among_64(client: &Client) -> Consumer {
-    Consumer::Work(work_queue(client).among(64))
+fn default_worker(client: &Client) -> Consumer {
+    Consumer::Work(work_queue(client))
 }
 
 impl Consumer {
@@ -112,6 +111,7 @@ async fn measure(
 ) -> Throughput {
     let cluster = cluster_v3_8();
     new_consumer(&cluster.connect().await.unwrap()).fill(items).await;
+    let roots = cluster.children("/").unwrap();
     let mut consumers = Vec::new();
     for _ in 0..sessions {
         consumers.extend(vec![new_consumer(&cluster.connect().await.unwrap()); tasks_per_session]);
@@ -141,7 +141,7 @@ async fn measure(
     let (items_after, requests_after) = counts();
 
     assert!(running.try_join_next().is_none(), "a consumer has failed");
-    assert_eq!(cluster.children("/").unwrap(), ["q", "zookeeper"], "a consumer created a node outside /q");
+    assert_eq!(cluster.children("/").unwrap(), roots, "a consumer created a node outside /q");
     let log = log.lock().unwrap().clone();
     let is_ordered = is_ordered_per_consumer(&log);
     let distinct_items: BTreeSet<usize> = log.iter().map(|(_, number)| *number).collect();
@@ -184,8 +184,8 @@ async fn throughput_grows_with_more_workers_and_each_gets_its_items_in_order() {
 
 #[tokio::test(start_paused = true)]
 async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
-    let five = measure(worker_among_64, Load { sessions: 5, tasks_per_session: 1, items: 250 }).await;
-    let twenty = measure(worker_among_64, Load { sessions: 20, tasks_per_session: 1, items: 650 }).await;
+    let five = measure(default_worker, Load { sessions: 5, tasks_per_session: 1, items: 250 }).await;
+    let twenty = measure(default_worker, Load { sessions: 20, tasks_per_session: 1, items: 650 }).await;
 
     // An item takes two round trips, or more if another worker claims the chosen one first. So 5
     // workers can reach at most 5 / 2 = 2.5 items per round trip, and 20 workers 10. If every item
@@ -227,7 +227,7 @@ async fn more_tasks_of_one_client_get_more_done() {
 #[ignore = "for the nightly run"]
 async fn a_hundred_sessions_are_no_slower_than_twenty() {
     for (new_consumer, items) in
-        [(worker_in_order as fn(&Client) -> Consumer, 600), (plain_among_8, 600), (worker_among_64, 2_000)]
+        [(worker_in_order as fn(&Client) -> Consumer, 600), (plain_among_8, 600), (default_worker, 2_000)]
     {
         let twenty = measure(new_consumer, Load { sessions: 20, tasks_per_session: 1, items }).await;
         let hundred = measure(new_consumer, Load { sessions: 100, tasks_per_session: 1, items }).await;
@@ -273,27 +273,25 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
     assert_eq!(child_count(&cluster, "/q/taken"), 1);
 }
 
-/// A worker that has lost a race for an item pipelines several claims next time, say for items 2
-/// and 3. Each claim is a transaction that also creates the same temporary *marker* node, so only
-/// one of them can succeed.
-///
-/// Normally that is the first, for item 2. But if the server throttles it, the claim for item 3
-/// could succeed instead. The worker must still deliver item 2 first.
 #[tokio::test(start_paused = true)]
-async fn a_throttled_claim_lets_no_later_item_overtake() {
+async fn a_worker_that_is_alone_again_returns_to_the_exact_order() {
     let cluster = cluster_v3_8();
-    let (first, second) = two_workers(&cluster, 0).await;
+    let [ours, theirs] =
+        [cluster.connect().await, cluster.connect().await].map(|client| default_worker(&client.unwrap()));
+    ours.fill(600).await;
     cluster.delay_replies(ROUND_TRIP);
-    // Both workers compete for item 0. The loser gets item 1, and sends several claims next time.
-    let _deliveries = tokio::try_join!(first.take(), second.take()).unwrap();
+    let consume = async |worker: &Consumer, items| {
+        let mut numbers = Vec::new();
+        for _ in 0..items {
+            numbers.push(worker.consume().await);
+        }
+        numbers
+    };
 
-    // Either worker may be the loser, so test both.
-    for (queue, oldest_free_item) in [(first, 2), (second, 3)] {
-        cluster.throttle_request(OpCode::Multi);
-        assert_eq!(Consumer::Work(queue).consume().await, oldest_free_item);
-    }
+    // The worker that is polled second loses each race.
+    let (_, competing) = futures_util::future::join(consume(&theirs, 100), consume(&ours, 100)).await;
+    let alone = consume(&ours, 400).await;
 
-    // After the background cleanup, only the two claims of `_deliveries` remain.
-    sleep_secs(1).await;
-    assert_eq!(child_count(&cluster, "/q/taken"), 2, "a marker or an extra claim was left behind");
+    assert!(!competing.is_sorted());
+    assert!(alone[150..].is_sorted());
 }

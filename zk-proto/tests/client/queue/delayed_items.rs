@@ -1,15 +1,20 @@
 //! Delayed items, and dead letters.
 
 use tokio::time::{Instant, sleep, timeout};
-use zk_proto::{Client, recipes::WorkQueue};
-use zk_testing::tokio::Cluster;
+use zk_proto::{
+    Client, ErrorKind,
+    code::OpCode,
+    recipes::{Utf8, WorkLayout, WorkQueue},
+};
+use zk_testing::{TestServer, server::Version, tokio::Cluster};
 
 use crate::support::{
-    cluster::{MINUTE, SECOND},
+    cluster::{MINUTE, SECOND, request_count},
     fleet::connect,
 };
 
-const CLAIMS: &str = "/mails/taken";
+/// Due times round up to a second, and the mover pauses for up to a quarter.
+const LATENESS: std::time::Duration = std::time::Duration::from_millis(1_300);
 
 fn queue(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/mails").unwrap().divert_after(3)
@@ -29,6 +34,7 @@ async fn a_delayed_item_reaches_no_worker_before_its_time_and_later_items_overta
     let own = queue(&client);
     let other = queue(&connect(&cluster).await);
     let delivery = own.take().await.unwrap();
+    let key = delivery.item().key().unwrap().to_owned();
     let start = Instant::now();
 
     delivery.nack_after(MINUTE).await.unwrap();
@@ -42,86 +48,220 @@ async fn a_delayed_item_reaches_no_worker_before_its_time_and_later_items_overta
     // The delay must outlast a disconnect.
     cluster.cut_connections();
     let again = other.take().await.unwrap();
-    assert!((MINUTE..MINUTE + SECOND).contains(&start.elapsed()), "{:?}", start.elapsed());
+    assert!((MINUTE..MINUTE + LATENESS).contains(&start.elapsed()), "{:?}", start.elapsed());
     assert_eq!(again.item().data(), "first");
+    assert_eq!(again.item().key(), Some(key.as_str()));
     assert_eq!(again.count(), Some(2));
     assert_eq!(client.metrics().locks_lost, 0);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_delay_neither_holds_up_close_nor_keeps_the_session_open() {
-    for calls_close in [true, false] {
+async fn a_delay_survives_the_end_of_its_session() {
+    for is_closed in [true, false] {
         let (cluster, client) = cluster_with_items(&[b"mail"]).await;
-        let other = queue(&connect(&cluster).await);
+        let start = Instant::now();
         queue(&client).take().await.unwrap().nack_after(MINUTE).await.unwrap();
+
+        if is_closed {
+            client.close().await.unwrap();
+        } else {
+            cluster.expire_session(client.session().unwrap());
+        }
+        assert!(start.elapsed() < SECOND);
+
+        let delivery = queue(&connect(&cluster).await).take().await.unwrap();
+        assert!((MINUTE..MINUTE + LATENESS).contains(&start.elapsed()), "{:?}", start.elapsed());
+        assert_eq!(delivery.count(), Some(2));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn every_kind_of_take_finds_an_item_that_became_due_without_a_worker() {
+    for kind in ["take", "take_timeout", "try_take"] {
+        let cluster = Cluster::new();
+        let client = connect(&cluster).await;
+        queue(&client).codec(Utf8).put_after(&"mail".into(), MINUTE).await.unwrap();
+        sleep(MINUTE - SECOND).await;
+        assert!(queue(&client).try_take().await.unwrap().is_none());
+        sleep(60 * MINUTE).await;
+
+        let queue = queue(&client);
+        let delivery = match kind {
+            "take" => timeout(SECOND, queue.take()).await.unwrap().ok(),
+            "take_timeout" => queue.take_timeout(SECOND * 0).await.unwrap(),
+            _ => queue.try_take().await.unwrap(),
+        };
+
+        assert_eq!(delivery.map(|delivery| delivery.item().data()), Some("mail".into()), "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backlog_does_not_keep_a_due_item_out_of_the_queue() {
+    for is_try in [false, true] {
+        let (cluster, client) = cluster_with_items(&[b"other".as_slice(); 10]).await;
+        queue(&client).codec(Utf8).put_after(&"mail".into(), SECOND).await.unwrap();
+        sleep(MINUTE).await;
+        cluster.delay_replies(SECOND / 100);
+
+        // The handle is gone before it could have moved the item in the background.
+        let delivery = if is_try {
+            queue(&client).try_take().await.unwrap().unwrap()
+        } else {
+            queue(&client).take().await.unwrap()
+        };
+        delivery.ack().await.unwrap();
+        sleep(SECOND).await;
+
+        assert_eq!(cluster.children("/mails/entries").unwrap().len(), 10, "{is_try}");
+        assert_eq!(cluster.watches().len(), 0, "the mover must end with its handle");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_delayed_item_has_the_documented_path_and_keeps_its_priority() {
+    let cluster = Cluster::new();
+    let client = connect(&cluster).await;
+    let queue = queue(&client);
+    queue.put_with_priority(5, b"mail").await.unwrap();
+    let delivery = queue.take().await.unwrap();
+    let key = delivery.item().key().unwrap().to_owned();
+    let now_ms = cluster.get(delivery.item().path()).unwrap().1.mtime;
+
+    delivery.nack_after(MINUTE).await.unwrap();
+
+    let second = now_ms / 1_000 + 61;
+    let bucket = format!("/mails/later/{:x}/{:02x}/{:02x}", second >> 16, second >> 8 & 0xff, second & 0xff);
+    assert_eq!(cluster.children(&bucket), Some(vec![format!("e-100000005--0001-{key}-0000000000")]));
+    assert_eq!(queue.take().await.unwrap().item().priority(), Some(5));
+}
+
+#[tokio::test(start_paused = true)]
+async fn len_counts_delayed_items_and_end_delays_moves_them_in_order() {
+    for version in [Version::V3_5, Version::V3_8] {
+        let cluster = Cluster::from_builder(TestServer::builder().version(version)).unwrap();
+        let queue = queue(&connect(&cluster).await).codec(Utf8);
+        for number in (1..=600).rev() {
+            queue.put_after(&number.to_string(), 3 * SECOND * number).await.unwrap();
+        }
+        queue.put_after(&"never".into(), std::time::Duration::MAX).await.unwrap();
+        queue.put_after(&"now".into(), SECOND * 0).await.unwrap();
+        let before = request_count(&cluster);
+
+        assert_eq!(queue.len().await, Ok(602), "{version:?}");
+        if version == Version::V3_8 {
+            assert!(request_count(&cluster) - before < 25);
+        }
+
+        queue.end_delays().await.unwrap();
+        assert_eq!(cluster.children("/mails/later"), Some(vec![]));
+        let numbers = (1..=600).map(|number| number.to_string());
+        for expected in ["now".into()].into_iter().chain(numbers).chain(["never".into()]) {
+            let delivery = queue.try_take().await.unwrap().unwrap();
+            assert_eq!(delivery.item().data(), expected);
+            delivery.ack().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queue_whose_only_item_is_being_delayed_is_not_empty() {
+    for round_trips in 0..12 {
+        let (cluster, client) = cluster_with_items(&[b"mail"]).await;
+        let (ours, theirs) = (queue(&client), queue(&connect(&cluster).await));
+        ours.take().await.unwrap().nack_after(MINUTE).await.unwrap();
+        cluster.delay_replies(SECOND / 100);
+        let count = async {
+            sleep(SECOND / 100 * round_trips).await;
+            theirs.is_empty().await
+        };
+        let end_delays = async {
+            sleep(SECOND / 100 * 2).await;
+            ours.end_delays().await
+        };
+
+        assert_eq!(tokio::join!(count, end_delays), (Ok(false), Ok(())), "{round_trips}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_items_of_one_second_are_all_moved() {
+    let cluster = Cluster::new();
+    let queue = queue(&connect(&cluster).await).codec(Utf8);
+    let items = ["a".to_owned(), "b".repeat(900_000), "c".repeat(900_000), "d".to_owned()];
+    for item in &items {
+        queue.put_after(item, MINUTE).await.unwrap();
+    }
+
+    for item in items {
+        let delivery = queue.take().await.unwrap();
+        assert!(delivery.item().data() == item);
+        delivery.ack().await.unwrap();
+    }
+}
+
+fn foreign_queue(client: &Client, layout: WorkLayout) -> WorkQueue {
+    WorkQueue::new(client, "/mails").unwrap().layout(layout)
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_other_layouts_a_delay_is_a_claim_that_ends_with_its_session() {
+    let cluster = Cluster::new();
+    let client = connect(&cluster).await;
+    let other = foreign_queue(&connect(&cluster).await, WorkLayout::Kazoo);
+    other.put_all(&[b"first", b"second"]).await.unwrap();
+    let start = Instant::now();
+    foreign_queue(&client, WorkLayout::Kazoo).take().await.unwrap().nack_after(MINUTE).await.unwrap();
+    foreign_queue(&client, WorkLayout::Kazoo).take().await.unwrap().nack_after(60 * MINUTE).await.unwrap();
+
+    let _first = other.take().await.unwrap();
+    assert!((MINUTE..MINUTE + SECOND).contains(&start.elapsed()));
+    client.close().await.unwrap();
+    let second = other.take().await.unwrap();
+
+    assert!(start.elapsed() < MINUTE + 2 * SECOND);
+    // All claims of an item have the same path, so the old delay must not end this one.
+    sleep(120 * MINUTE).await;
+    assert_eq!(second.ack().await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn in_no_layout_do_many_delayed_items_stall_a_worker_or_make_it_list_them() {
+    for layout in [WorkLayout::Native, WorkLayout::Kazoo, WorkLayout::Curator] {
+        let cluster = Cluster::new();
+        let queue = foreign_queue(&connect(&cluster).await, layout);
+        for _ in 0..1_200 {
+            queue.put(b"bad").await.unwrap();
+        }
+        queue.put(b"good").await.unwrap();
         let start = Instant::now();
 
-        if calls_close {
-            client.close().await.unwrap();
+        for _ in 0..1_200 {
+            queue.take().await.unwrap().nack_after(60 * MINUTE).await.unwrap();
         }
-        drop(client);
 
-        let _delivery = other.take().await.unwrap();
-        assert!(start.elapsed() < SECOND, "calls_close: {calls_close}");
+        assert_eq!(queue.take().await.unwrap().item().data(), "good");
+        assert!(start.elapsed() < 10 * SECOND, "{layout:?}: {:?}", start.elapsed());
+        // The last 50 items of the native layout are a short queue, which each take lists.
+        assert!(cluster.requests()[&OpCode::GetChildren2] < 150, "{layout:?}: {:?}", cluster.requests());
     }
 }
 
-/// All claims of an item have the same path.
 #[tokio::test(start_paused = true)]
-async fn a_delay_that_outlasts_its_session_leaves_the_next_claim_alone() {
-    let (cluster, client) = cluster_with_items(&[b"mail"]).await;
-    queue(&client).take().await.unwrap().nack_after(MINUTE).await.unwrap();
-    cluster.expire_session(client.session().unwrap());
-    let next = timeout(SECOND, queue(&connect(&cluster).await).take()).await.unwrap().unwrap();
+async fn other_layouts_refuse_what_they_cannot_store() {
+    let cluster = Cluster::new();
+    let queue = foreign_queue(&connect(&cluster).await, WorkLayout::Curator).codec(Utf8);
 
-    sleep(2 * MINUTE).await;
+    let delayed = queue.put_after(&"mail".into(), MINUTE).await;
+    let worked = queue.work(async |_| Ok::<_, &str>(())).until(sleep(MINUTE)).await;
 
-    assert_eq!(next.ack().await, Ok(()));
-}
-
-#[tokio::test(start_paused = true)]
-async fn nack_after_waits_while_the_queue_has_over_a_thousand_claims() {
-    let (cluster, client) = cluster_with_items(&[b"first", b"second"]).await;
-    let queue = queue(&client);
-    let first = queue.take().await.unwrap();
-    let second = queue.take().await.unwrap();
-    let other = connect(&cluster).await;
-    let paths = Vec::from_iter((0..1_000).map(|number| format!("{CLAIMS}/{number}")));
-    paths.iter().fold(other.multi(), |multi, path| multi.create(path, b"")).await.unwrap();
-    let claims = || cluster.children(CLAIMS).unwrap().len();
-
-    // The call waits for the whole delay, and then releases the claim itself.
-    let start = Instant::now();
-    first.nack_after(MINUTE).await.unwrap();
-    assert!((MINUTE..MINUTE + SECOND).contains(&start.elapsed()));
-    assert_eq!(claims(), 1_001);
-
-    // The call returns as soon as there is room, and the delay continues in the background.
-    let make_room = async {
-        sleep(10 * SECOND).await;
-        other.delete(&paths[0]).await.unwrap();
-    };
-    let start = Instant::now();
-    tokio::join!(second.nack_after(MINUTE), make_room).0.unwrap();
-    assert!((10 * SECOND..12 * SECOND).contains(&start.elapsed()));
-    assert_eq!(claims(), 1_000);
-    sleep(51 * SECOND).await;
-    assert_eq!(claims(), 999);
-}
-
-#[tokio::test(start_paused = true)]
-async fn nack_after_waits_while_the_session_has_many_ephemeral_nodes() {
-    let (_cluster, client) = cluster_with_items(&[b"mail"]).await;
-    let queue = queue(&client);
-    let delivery = queue.take().await.unwrap();
-    for number in 0..3 {
-        client.create(&format!("/{number:0>100}{}", "x".repeat(100_000)), b"").ephemeral().await.unwrap();
+    for error in [delayed.unwrap_err(), worked.unwrap_err()] {
+        assert!(
+            matches!(error.kind(), ErrorKind::Invalid(_)) && error.to_string().contains("native layout"),
+            "{error}"
+        );
     }
-
-    assert!(timeout(10 * SECOND, delivery.nack_after(MINUTE)).await.is_err());
-
-    // Dropping the future has released the claim.
-    assert!(timeout(SECOND, queue.take()).await.unwrap().is_ok());
+    assert_eq!(cluster.children("/mails"), None);
 }
 
 #[tokio::test(start_paused = true)]

@@ -97,7 +97,6 @@ fn a_divert_during_an_outage_ends_at_the_request_timeout() {
     );
 }
 
-/// More than 1,000 items that wait out a delay would keep `nack_after` waiting.
 #[test]
 fn a_large_batch_of_invalid_items_does_not_hold_up_a_good_one() {
     run(async |env| {

@@ -194,9 +194,9 @@ fn an_unpolled_put_neither_delays_others_nor_shares_a_stale_child_list() {
 #[test]
 fn a_put_lost_during_close_is_counted_as_abandoned_and_not_retried() {
     // Only the receipt of an exact put, an ephemeral node, makes `close` reconnect.
-    for (with_retries, is_confirmed) in [(WorkQueue::exact as fn(_) -> _, true), (WorkQueue::put_again, false)] {
+    for (with_retries, is_confirmed) in [(Queue::exact as fn(_) -> _, true), (Queue::put_again, false)] {
         run_with_short_session(async |env| {
-            let queue = with_retries(WorkQueue::new(&env.client, "/q").unwrap());
+            let queue = with_retries(Queue::new(&env.client, "/q").unwrap());
             assert_eq!(queue.put(b"first").await, Ok(()));
             // Lets the first put's cleanup finish, so that the fault hits the second put.
             env.wait_for_retries().await;

@@ -34,11 +34,13 @@ mod long_queues;
 mod lost_bursts;
 mod outages;
 mod outcomes;
+mod put_in;
 mod receipts;
 mod recreated_parent;
 mod refusals;
 mod request_timeout;
-mod returned_items;
+#[cfg(feature = "test-hooks")]
+mod runner;
 mod setter_order;
 mod time_limits;
 mod unused_queues;

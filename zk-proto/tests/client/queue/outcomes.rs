@@ -22,15 +22,15 @@ fn a_put_into_a_full_queue_fails_and_stores_nothing() {
 fn after_a_reconnect_only_stored_puts_succeed() {
     for loss in [Lost::Request, Lost::Reply, Lost::RequestAndSession, Lost::ReplyAndSession] {
         run(async |env| {
-            let queue = WorkQueue::new(&env.client, "/q").unwrap();
+            let queue = Queue::new(&env.client, "/q").unwrap();
             queue.put(b"first").await.unwrap();
             env.disconnect_at_next(OpCode::Create2, loss);
             let items = Vec::from_iter((0..200).map(|number| number.to_string()));
 
             let puts = join_all(items.iter().map(|item| queue.put(item.as_bytes()))).await;
 
-            let entries = env.children("/q/entries");
-            let stored = Vec::from_iter(entries.iter().map(|name| env.data(&format!("/q/entries/{name}")).unwrap()));
+            let entries = env.children("/q");
+            let stored = Vec::from_iter(entries.iter().map(|name| env.data(&format!("/q/{name}")).unwrap()));
             assert!(puts.iter().any(Result::is_err), "{loss:?}");
             for (item, put) in items.iter().zip(puts) {
                 let copies = stored.iter().filter(|data| *data == item).count();
@@ -40,6 +40,22 @@ fn after_a_reconnect_only_stored_puts_succeed() {
                     Err(error) => assert_eq!(*error.kind(), ErrorKind::Lost, "{loss:?}: {error}"),
                 }
             }
+        });
+    }
+}
+
+#[test]
+fn a_reconnect_fails_no_put_of_a_work_queue() {
+    for loss in [Lost::Request, Lost::Reply] {
+        run(async |env| {
+            let (work, ids) = (WorkQueue::new(&env.client, "/q").unwrap(), IdQueue::new(&env.client, "/ids").unwrap());
+            assert_eq!(zip(work.put(b"first"), ids.put("id", b"first")).await, (Ok(()), Ok(())));
+            env.disconnect_at_next(OpCode::Multi, loss);
+
+            let puts = join_all((0..50).map(|_| zip(work.put(b"job"), ids.put("id", b"job")))).await;
+
+            assert_eq!(puts, vec![(Ok(()), Ok(())); 50], "{loss:?}");
+            assert_eq!((work.len().await, ids.len().await), (Ok(51), Ok(51)), "{loss:?}");
         });
     }
 }

@@ -84,22 +84,3 @@ fn a_take_is_unknown_if_its_lost_delete_is_refused_in_a_new_session() {
         assert_eq!(env.faults().len(), 2);
     });
 }
-
-#[test]
-fn a_worker_backs_off_after_a_throttled_claim_whatever_the_rest_of_its_batch_gets() {
-    for second in [ErrorCode::ThrottledOp, ErrorCode::QuotaExceeded] {
-        run(async |env| {
-            let queue = WorkQueue::new(&env.client, "/q").unwrap();
-            assert_eq!(queue.put_all(&[b"1", b"2", b"3"]).await, Ok(()));
-            // The worker loses the first item, so it claims the other two in one batch.
-            let lost_race = Fault::RefuseEntry(1, ErrorCode::NodeExists);
-            let mut faults = [lost_race, Fault::Refuse(ErrorCode::ThrottledOp), Fault::Refuse(second)].into_iter();
-            env.set_fault_filter(move |_, request| if request.op == OpCode::Multi { faults.next() } else { None });
-
-            let took = timed(&env, async { queue.take().await.unwrap() }).await;
-
-            assert_eq!(env.faults().len(), 3);
-            assert!(!took.is_zero(), "no back-off before {second:?}");
-        });
-    }
-}

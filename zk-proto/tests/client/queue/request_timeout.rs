@@ -6,7 +6,7 @@ use crate::{
 };
 
 #[test]
-fn calls_of_queues_time_out_by_default_and_leave_the_items() {
+fn calls_of_queues_time_out_by_default_and_lose_no_item() {
     run_with(with_request_timeout, async |env| {
         let client = &env.client;
         let session = env.client.session();
@@ -32,7 +32,8 @@ fn calls_of_queues_time_out_by_default_and_leave_the_items() {
         env.wait_for_retries().await;
 
         assert_eq!(queue.len().await, Ok(1));
-        assert_eq!(work.len().await, Ok(2));
+        // The ack and the requeue have continued in the background.
+        assert_eq!(work.len().await, Ok(1));
         assert_eq!(env.ephemerals(), [""; 0]);
         assert_eq!(client.session(), session);
     });

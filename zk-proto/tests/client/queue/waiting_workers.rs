@@ -94,6 +94,7 @@ impl Fleet {
 
     async fn without_parents(cluster: Cluster, configure: Configure) -> Self {
         let producer = cluster.connect().await.unwrap();
+        ensure_path(&producer, "/q-receipts", None).await.unwrap();
         cluster.delay_replies(ROUND_TRIP);
         Self {
             cluster,

@@ -82,7 +82,7 @@ pub use kept::{Groups, KeptNodes, Services};
 pub use load::Load;
 pub use numbers::Numbers;
 pub use partitions::Partitions;
-pub use queues::{Closes, Queues, WorkQueues};
+pub use queues::{Closes, Jobs, Queues, WorkQueues};
 pub use releases::Publishing;
 pub use sizes::Sizes;
 pub use time_leases::TimeLeases;
@@ -100,6 +100,7 @@ pub(super) const ALL: &[&dyn Workload] = &[
     &Groups,
     &Holders,
     &IdempotentWrites,
+    &Jobs,
     &KeptNodes,
     &Load,
     &Locks,

@@ -79,8 +79,12 @@ fn puts(table: &mut Table) {
         async |queue, _| queue.put_with_priority(1, ITEM).await,
     );
 
-    let rows = table.recipe("WorkQueue(exact)", async |target| Ok(work_queue_with_items(&target, 0).await?.exact()));
-    rows.burst("put_all", &[Shared(Linear)], async |queue, _| queue.put_all(&[ITEM, ITEM]).await);
+    let rows = table.recipe("WorkQueue(codec)", async |target| Ok(work_queue_with_items(&target, 0).await?.codec(Raw)));
+    rows.burst("put_all", &[Shared(Linear)], async |queue, _| queue.put_all(&[ITEM.into(), ITEM.into()]).await).burst(
+        "put_after",
+        &[Shared(Linear)],
+        async |queue, _| queue.put_after(&ITEM.into(), HOUR).await,
+    );
 
     let rows = table.recipe("IdQueue", async |target| id_queue_with_items(&target, 0).await);
     rows.burst("put", &[Shared(Linear)], async |queue, id| queue.put(&id, ITEM).await);

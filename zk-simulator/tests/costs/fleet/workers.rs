@@ -1,8 +1,12 @@
 //! A fleet of workers that share a work queue. An item contains the time of its put.
 
-use std::time::Duration;
+use std::future::pending;
 
-use zk_proto::{Instant, client::Client, recipes::WorkQueue};
+use zk_proto::{
+    Instant,
+    client::Client,
+    recipes::{JobError, Raw, WorkQueue},
+};
 
 use super::processes::Fleet;
 use crate::{
@@ -50,16 +54,13 @@ async fn work(run: &Run, fleet: &Fleet<'_>, client: &Client) -> Fallible {
         run.sleep_ms(if is_sent { JOB_MS } else { REFUSAL_MS }).await;
         is_sent
     };
-    let queue = WorkQueue::new(client, PATH)?.exact().divert_after(8).among(2 * fleet.final_size());
-    loop {
-        let delivery = queue.take().await?;
-        if delivery.run(send_mail()).await? {
-            run.record_wait_since(Instant::from_nanos(u64::from_be_bytes(delivery.item().data()[..].try_into()?)));
-            delivery.ack().await?;
-        } else {
-            let attempt = delivery.count().unwrap_or(1);
-            delivery.nack_after(Duration::from_secs(2_u64.pow(attempt.min(8)))).await?;
-            run.sleep_ms(1_000).await;
+    let queue = WorkQueue::new(client, PATH)?.codec(Raw).divert_after(8);
+    let runner = queue.work(async |job| {
+        if !send_mail().await {
+            return Err(JobError::from("the mail server is down"));
         }
-    }
+        run.record_wait_since(Instant::from_nanos(u64::from_be_bytes(job[..].try_into()?)));
+        Ok(())
+    });
+    Ok(runner.until(pending::<()>()).await?)
 }

@@ -435,7 +435,7 @@ fn workers_empty_a_work_queue() {
 
         tokio::try_join!(work_queue::work("bert", bert, done.clone()), work_queue::work("cleo", cleo, done.clone()))?;
 
-        assert_eq!(done.lock().await.len(), work_queue::ITEMS);
+        assert_eq!(done.borrow().len(), work_queue::ITEMS);
         assert!(queue.try_take().await?.is_none());
         Ok(())
     });

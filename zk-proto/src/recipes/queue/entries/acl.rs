@@ -1,14 +1,21 @@
 //! Preserves an item's ACL when a consumer creates the item's node again, to move it or put it
-//! back.
+//! back. The further parents of a work queue inherit the ACL of its entries in the same way.
 
 use std::sync::Arc;
 
+use super::store::{Model, Store, in_one_session};
 use crate::{
     SessionId,
     acl::Perms,
-    client::{Client, Error},
+    client::{Client, Error, ErrorKind},
     code::ErrorCode,
-    recipes::support::{futures::join, open_node::perms_of_all, report::Report, session::retry_in_session},
+    recipes::support::{
+        futures::{BoxFuture, join},
+        open_node::perms_of_all,
+        parents::ensure_containers,
+        report::Report,
+        session::retry_in_session,
+    },
     record::Acl,
 };
 
@@ -80,6 +87,57 @@ pub(crate) async fn acl_to_copy(
     let exposes_nothing =
         old_perms.contains(Perms::ADMIN) || default_perms.is_some_and(|perms| old_perms.contains(perms));
     Ok((!exposes_nothing).then(|| acl.into()))
+}
+
+/// Returns the error for the node at `path`, whose ACL the client needs but cannot copy.
+pub(crate) fn masked_acl_error(client: &Client, path: &str) -> Error {
+    let message = "cannot copy the ACL, whose digests only `ADMIN` may see: set an `acl` on the queue";
+    client.at("getAcl", path)(Error::from(ErrorKind::Server(ErrorCode::NoAuth)).with_message(message))
+}
+
+impl Store {
+    /// Returns the ACL of the node `old` for the node `new`. If that cannot be copied, returns the
+    /// queue's ACL, or `None` for the client's default.
+    ///
+    /// # Errors
+    ///
+    /// When the session has ended, and `NoAuth` if the default could expose more than `old` does.
+    pub(crate) async fn acl_like(&self, session: SessionId, old: &str, new: &str) -> Result<Option<Arc<[Acl]>>, Error> {
+        let client = &self.client;
+        let (old_perms, refusal) = match read_entry_acl(client, session, old).await {
+            Ok(None) => return Ok(self.acl.clone()),
+            Ok(Some(acl)) if !acl.iter().any(has_masked_digest) => return Ok(Some(acl.into())),
+            Ok(Some(acl)) => (perms_of_all(&acl), masked_acl_error(client, old)),
+            Err(error) if error.is_server_code(ErrorCode::NoAuth) => (Perms::NONE, error),
+            Err(error) => return Err(error),
+        };
+        let is_safe = self.acl.is_some() || default_perms(client, new).is_some_and(|perms| old_perms.contains(perms));
+        if is_safe { Ok(self.acl.clone()) } else { Err(refusal) }
+    }
+
+    /// As [`acl_like`](Self::acl_like), for a parent. `model` may be a container, which no client may
+    /// write. So those that may create children get `WRITE` too, and lose it at a new container.
+    pub(crate) async fn acl_of_helpers(
+        &self,
+        session: SessionId,
+        model: &str,
+        new: &str,
+    ) -> Result<Option<Arc<[Acl]>>, Error> {
+        let with_write = |entry: &Acl| {
+            let perms = if entry.perms.contains(Perms::CREATE) { entry.perms | Perms::WRITE } else { entry.perms };
+            Acl { perms, ..entry.clone() }
+        };
+        Ok(self.acl_like(session, model, new).await?.map(|acl| acl.iter().map(with_write).collect()))
+    }
+
+    /// Creates the parent `path` and its missing ancestors, with the ACL of `model`.
+    pub(crate) fn ensure_like<'a>(&'a self, model: &'a Model, path: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let (_, acl) =
+                in_one_session(&self.client, |session| self.acl_of_helpers(session, &model.path, path)).await?;
+            ensure_containers(&self.client, path, acl.as_deref(), model.containers).await
+        })
+    }
 }
 
 fn has_default_acl(client: &Client, path: &str) -> bool {

@@ -20,10 +20,10 @@ use crate::{
 };
 
 /// After this time, an entry gets its place back, so that a lasting backlog does not starve it.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// A consumer with wrong credentials can fail at any number of entries.
-const MAX_FAILED_ENTRIES: usize = 1_000;
+pub(crate) const MAX_FAILED_ENTRIES: usize = 1_000;
 
 /// The entries at which takes have failed. A queue and its clones share them.
 #[derive(Debug, Default)]
@@ -117,7 +117,7 @@ impl Store {
 }
 
 /// An error that any entry would get, such as that of a quota, must not change their order.
-fn is_caused_by_entry(error: &Error, entry_path: &str) -> bool {
+pub(crate) fn is_caused_by_entry(error: &Error, entry_path: &str) -> bool {
     let is_about_entry = error.path() == Some(entry_path);
     match (error.kind(), error.code()) {
         // Only the claim that writes an entry's data back is large.

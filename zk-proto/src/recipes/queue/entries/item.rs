@@ -14,13 +14,25 @@ pub struct Item {
     parts: Vec<Bytes>,
     created: Zxid,
     version: i32,
+    has_children: bool,
+    /// The key of an item of a work queue in the native layout.
+    key: Option<Box<str>>,
 }
 
 impl Item {
     pub(crate) fn new(path: String, name_format: NameFormat, raw: Bytes, stat: &Stat) -> Self {
         let unpacked = if name_format.packs_items() { unpack_items(raw.clone()) } else { None };
         let parts = unpacked.unwrap_or_else(|| vec![raw.clone()]);
-        Self { path, name_format, raw, parts, created: stat.czxid, version: stat.version }
+        Self {
+            path,
+            name_format,
+            raw,
+            parts,
+            created: stat.czxid,
+            version: stat.version,
+            has_children: stat.num_children > 0,
+            key: None,
+        }
     }
 
     /// Returns the item's data. If the item has several [parts](Self::parts), returns the first.
@@ -49,8 +61,9 @@ impl Item {
     /// The id and the [path](Self::path) together identify the item permanently. A worker that must
     /// not do the same work twice can store both. The id alone is not enough, because items that
     /// were put [together](crate::recipes::WorkQueue::put_all) have the same id. An item gets a new
-    /// id when it is [put back](crate::recipes::Queue::take) or
-    /// [requeued](crate::recipes::Delivery::requeue_at_tail).
+    /// id when it is [put back](crate::recipes::Queue::take),
+    /// [requeued](crate::recipes::Delivery::requeue_at_tail) or
+    /// [delayed](crate::recipes::Delivery::nack_after), but keeps its [`key`](Self::key).
     pub fn id(&self) -> Zxid {
         self.created
     }
@@ -65,13 +78,26 @@ impl Item {
         }
     }
 
-    /// Returns the id with which the item was put into an [`IdQueue`](crate::recipes::IdQueue). It
-    /// is unrelated to `Item::id`. Returns `None` for the items of other queues.
+    /// Returns the item's key, which is unrelated to `Item::id`:
+    ///
+    /// * In a [`WorkQueue`](crate::recipes::WorkQueue) with the native layout, 30 hexadecimal digits
+    ///   that identify the item. They stay the same when it is delayed, requeued or diverted.
+    /// * In an [`IdQueue`](crate::recipes::IdQueue), the id with which the item was put.
+    ///
+    /// Returns `None` for the items of other queues.
     pub fn key(&self) -> Option<&str> {
-        match self.label() {
+        self.key.as_deref().or_else(|| match self.label() {
             Label::Id(id) => Some(id),
             Label::Nothing | Label::Rank(_) => None,
-        }
+        })
+    }
+
+    pub(crate) fn set_key(&mut self, key: String) {
+        self.key = Some(key.into());
+    }
+
+    pub(crate) fn has_children(&self) -> bool {
+        self.has_children
     }
 
     /// Returns the priority, due time or key that is encoded in the node's name.

@@ -3,14 +3,6 @@
 use super::name_format::Entry;
 use crate::client::Client;
 
-pub(crate) fn pick_among_first<'a, 'b>(
-    client: &Client,
-    entries: &'a [Entry<'b>],
-    head_candidates: usize,
-) -> Option<&'a Entry<'b>> {
-    with_random_start(client, entries, head_candidates).next()
-}
-
 /// Returns all `entries`, starting at a random one of the first `head_candidates`. Consumers of
 /// one queue then mostly try different entries first.
 ///

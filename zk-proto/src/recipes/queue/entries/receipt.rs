@@ -67,9 +67,7 @@ impl Receipt {
 
     /// Returns `queue_acl` if the client must name an ACL, and otherwise `None` for its default.
     pub(crate) fn acl<'a>(&self, queue_acl: Option<&'a [Acl]>) -> Option<&'a [Acl]> {
-        let client = &self.client;
-        let has_default = || client.default_acl()?.for_node(&client.root().to_server(&self.path)).map(drop);
-        queue_acl.filter(|_| client.has_credentials() && has_default().is_none())
+        queue_acl.filter(|_| needs_queue_acl(&self.client, &self.path))
     }
 
     /// Returns whether the transaction was applied, after its reply was lost.
@@ -94,6 +92,12 @@ impl Receipt {
         let should_resend = |error| async { Ok(prepare_resend(error).await? == AfterFailure::Resend) };
         Box::pin(self.tracker.resend_with_receipt(&self.client, receipt_exists, resend, should_resend)).await
     }
+}
+
+/// Returns whether the client must name an ACL for the receipt at `path`.
+pub(crate) fn needs_queue_acl(client: &Client, path: &str) -> bool {
+    let has_default = || client.default_acl()?.for_node(&client.root().to_server(path)).map(drop);
+    client.has_credentials() && has_default().is_none()
 }
 
 impl Drop for Receipt {

@@ -9,12 +9,15 @@ use std::sync::{
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use super::finish::{ClaimedItem, Disposition, NextStep, Settled, TentativeResult};
+use super::finish::{ClaimedItem, NextStep, Settled, TentativeResult};
 use crate::{
     SessionId,
     client::{Error, ErrorKind},
     recipes::{
-        support::{futures::BoxFuture, lost_write::with_late_write_tracker, retry_policy::RetryPolicy},
+        support::{
+            futures::BoxFuture, lost_write::with_late_write_tracker, retry_loop::RetryLoop, retry_policy::RetryPolicy,
+            session::ErrorClass,
+        },
         update::{Finisher, Transaction, transact_and_finish},
     },
     request::{Delete, Op, Version},
@@ -39,8 +42,10 @@ impl<'a> Ack<'a> {
         F: Future<Output = Result<(), Error>>,
     {
         let client = &self.claimed.store.client;
+        // Giving up after a conflict would repeat work that is done.
+        let retries = RetryLoop::without_deadline(client, RetryPolicy::default());
         let send = || async {
-            let result = transact_and_finish(client, RetryPolicy::default(), compute, Some(self)).await;
+            let result = transact_and_finish(client, retries, compute, Some(self)).await;
             let result = self.failure.get().map_or_else(|| result.map(|()| Settled::Done), |failure| Ok(*failure));
             TentativeResult { result, has_lost_reply: self.has_lost_reply.load(Relaxed) }
         };
@@ -74,14 +79,19 @@ impl Finisher for Ack<'_> {
     fn ops(&self) -> BoxFuture<'_, Result<Vec<Op<'_>>, Error>> {
         Box::pin(async {
             let [check, delete] = self.claimed.check_and_delete_entry().await?.map_err(|failure| self.fail(failure))?;
+            let delete_reason = self.claimed.delete_reason().await.map_err(|error| match ErrorClass::of(&error) {
+                ErrorClass::SessionOver => self.fail(Settled::ClaimLost),
+                _ => error,
+            })?;
             self.was_sent.store(true, Relaxed);
-            Ok(vec![check, delete, Op::Delete(Delete { path: self.claimed.claim.path(), version: Version::Any })])
+            let delete_claim = Op::Delete(Delete { path: self.claimed.claim.path(), version: Version::Any });
+            Ok([check, delete, delete_claim].into_iter().chain(delete_reason).collect())
         })
     }
 
     fn handle_failure(&self, index: usize, error: Error) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            match self.claimed.handle_failed_op(index, error, Disposition::Delete).await.map_err(Error::into_single)? {
+            match self.claimed.handle_failed_op(index, error, None).await.map_err(Error::into_single)? {
                 NextStep::Resend => Ok(()),
                 NextStep::Return(failure) => Err(self.fail(failure)),
             }

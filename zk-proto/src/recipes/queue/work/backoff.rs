@@ -104,12 +104,6 @@ impl IdleBackoff<'_> {
         self.double_and_add(attempt_time.clamp(SHORTEST_DELAY, LONGEST_DELAY) * LOST_RACE_FACTOR);
     }
 
-    /// Raises the maximum delay to its limit, as if the worker had lost many races.
-    pub(super) fn raise_to_limit(&mut self) {
-        self.state.max_delay = LONGEST_DELAY;
-        self.state.has_competitors = true;
-    }
-
     /// Discards the back-off after the take got an item, so that no later take resumes it.
     pub(super) fn reset(mut self) {
         // `Drop` does not save a state without a delay.

@@ -6,7 +6,7 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::WorkQueue;
+use super::raw::RawQueue;
 use crate::{
     SessionId,
     client::Error,
@@ -19,7 +19,7 @@ use crate::{
     request::Children,
 };
 
-impl WorkQueue {
+impl RawQueue {
     /// Returns `None` if the parent of the entries is missing.
     pub(super) async fn list_entries(&self, session: SessionId) -> Result<Option<Children>, Error> {
         let entries = self.store.list_for_take(session).await?;

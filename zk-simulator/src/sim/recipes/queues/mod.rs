@@ -1,7 +1,8 @@
 //! Code that the queue workloads share: it puts and takes items, and cancels calls at random.
 //!
 //! In `plain`, a take deletes the item's node. In `work`, a take only reserves the item, and the
-//! consumer acknowledges it later. `closes` checks what a closing client leaves behind.
+//! consumer acknowledges it later. `jobs` uses the runner. `closes` checks what a closing client
+//! leaves behind.
 //!
 //! Each item has unique data, such as `<3-17>` for an item of process 3. So the committed history
 //! shows how often it was put, and which session deleted it.
@@ -27,6 +28,7 @@ macro_rules! map_queue {
 }
 
 mod closes;
+mod jobs;
 mod plain;
 mod work;
 
@@ -51,6 +53,7 @@ use crate::sim::futures::{cancel_after_polls, inspect_polls, until_phase};
 use crate::sim::{Phase, Violation, report::ensure};
 
 pub use closes::Closes;
+pub use jobs::Jobs;
 pub use plain::Queues;
 pub use work::WorkQueues;
 

@@ -5,12 +5,15 @@
 //! worker gets it. `divert_after(n)` makes a queue count each item's claims, and move the item to
 //! the dead letters after `n` of them.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
 use zk_proto::{
     client::{Client, ErrorKind},
     code::{ErrorCode, OpCode},
-    recipes::{Delivery, IdQueue, LockStatus, Loss, WorkLayout, WorkQueue},
+    recipes::{Delivery, IdQueue, JobError, LockStatus, Loss, RetryPolicy, Utf8, WorkLayout, WorkQueue, transact},
     session::State,
 };
 
@@ -303,4 +306,47 @@ pub async fn removing_by_id_does_not_list_a_long_queue_each_time(context: TestCo
     assert_eq!(with_timeout(queue.remove("late")).await.unwrap(), 1);
     // Of the original items, ids 1 to 39 were removed.
     assert_eq!(queue.len().await.unwrap(), ENTRIES - 39);
+}
+
+pub async fn a_runner_does_delayed_and_failing_jobs(context: TestContext) {
+    let client = context.client().await;
+    for is_blocking in [false, true] {
+        let queue = WorkQueue::new(&client, &format!("/work/jobs-{is_blocking}")).unwrap().codec(Utf8);
+        let delay = Duration::from_millis(300);
+        queue.put_all(&["flaky".into(), "invalid".into()]).await.unwrap();
+        queue.put_after(&"delayed".into(), delay).await.unwrap();
+        let transacted = queue.clone();
+        transact(&client, RetryPolicy::default(), async move |nodes| transacted.put_in(nodes, &"transacted".into()))
+            .await
+            .unwrap();
+        let done = Arc::new(Mutex::new(Vec::new()));
+        let log = done.clone();
+        let handle = move |job: &str, attempt| {
+            match (job, attempt) {
+                ("flaky", 1) => return Err(JobError::retry_after(delay, "busy")),
+                ("invalid", _) => return Err(JobError::permanent("no address")),
+                _ => log.lock().unwrap().push(format!("{job} {attempt}")),
+            }
+            Ok(())
+        };
+        let emptied = async {
+            while !queue.is_empty().await.unwrap() {
+                client.sleep(Duration::from_millis(50)).await.unwrap();
+            }
+        };
+
+        if is_blocking {
+            let runner = queue.work_blocking(move |job, _| handle(&job, job.attempt()));
+            with_timeout(runner.concurrency(2).until(emptied)).await.unwrap();
+        } else {
+            let runner = queue.work(async |job| handle(&job, job.attempt()));
+            with_timeout(runner.concurrency(2).until(emptied)).await.unwrap();
+        }
+
+        done.lock().unwrap().sort();
+        assert_eq!(*done.lock().unwrap(), ["delayed 1", "flaky 2", "transacted 1"]);
+        let letter = with_timeout(queue.dead_letters().take()).await.unwrap();
+        assert_eq!(letter.reason().await.unwrap().as_deref(), Some("attempt 1: no address"));
+        letter.ack().await.unwrap();
+    }
 }

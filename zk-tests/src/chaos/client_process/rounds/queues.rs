@@ -44,7 +44,7 @@ pub(super) async fn delay_queue(round: &Round) -> Verdict {
 }
 
 pub(super) async fn work_queue(round: &Round) -> Verdict {
-    let producer = WorkQueue::new(&round.actor, &round.path)?.exact();
+    let producer = WorkQueue::new(&round.actor, &round.path)?;
     producer.put(b"job").await?;
     let consumer = WorkQueue::new(&round.witness, &round.path)?.divert_after(100);
     work_on(round, consumer.take().await?).await?;
@@ -52,7 +52,7 @@ pub(super) async fn work_queue(round: &Round) -> Verdict {
 }
 
 pub(super) async fn id_queue(round: &Round) -> Verdict {
-    let producer = IdQueue::new(&round.actor, &round.path)?.exact();
+    let producer = IdQueue::new(&round.actor, &round.path)?;
     producer.put("id", b"job").await?;
     let consumer = IdQueue::new(&round.witness, &round.path)?;
     work_on(round, consumer.take().await?).await?;
