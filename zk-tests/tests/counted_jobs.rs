@@ -23,7 +23,7 @@ use zk_testing::ensemble::{Builder, Ensemble};
 use zk_tests::program::wait_until;
 use zk_tokio::{
     Client, Error,
-    recipes::{AtomicNumber, JobError, Utf8, WorkQueue},
+    recipes::{AtomicNumber, JobError, Transaction, Utf8, WorkQueue},
 };
 
 const WORKERS: usize = 20;
@@ -335,10 +335,10 @@ async fn work(servers: &str, is_counted: bool) -> Result<(), Error> {
             delivery = queue.take() => delivery?,
         };
         let finished = if is_counted {
-            let count_job = async |mut nodes| {
+            let count_job = async |nodes: &mut Transaction| {
                 attempts.set(attempts.get() + 1);
-                let count = done.get_in(&mut nodes).await?;
-                done.set_in(&mut nodes, count + 1)
+                let count = done.get_in(nodes).await?;
+                done.set_in(nodes, count + 1)
             };
             delivery.ack_with(count_job).await
         } else {

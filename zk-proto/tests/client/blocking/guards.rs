@@ -118,7 +118,7 @@ async fn each_end_of_a_delivery_waits_for_the_closure() {
     type Finish = fn(Delivery) -> BoxFuture<'static, Result<(), Error>>;
     let ends: [(&str, Finish); 5] = [
         ("ack", |delivery| delivery.ack().boxed()),
-        ("ack_with", |delivery| delivery.ack_with(|_| async { Ok(()) }).boxed()),
+        ("ack_with", |delivery| delivery.ack_with(async |_| Ok(())).boxed()),
         ("nack_after", |delivery| delivery.nack_after(SECOND / 2).boxed()),
         ("requeue_at_tail", |delivery| delivery.requeue_at_tail().boxed()),
         ("divert", |delivery| delivery.divert().boxed()),

@@ -143,9 +143,11 @@ methods! { |text|
     DelayQueue: put(any(), text.as_bytes()), take(), take_timeout(any()), try_take(), peek(), len(), is_empty();
     IdQueue: put(&text, text.as_bytes()), remove(&text), take(), take_timeout(any()), try_take(), len(), is_empty();
     WorkQueue: put(text.as_bytes()), put_with_priority(1, text.as_bytes()), put_all(&[text.as_bytes()]), take(),
-        take_timeout(any()), try_take(), len(), is_empty();
+        take_timeout(any()), try_take(), len(), is_empty(), end_delays();
+    WorkQueue<Utf8>: put(&text), put_with_priority(1, &text), put_all(&[]), put_after(&text, any());
     Delivery: changed(any()), lost(), run(async { text.len() }), ack(), nack(), nack_after(any()), requeue_at_tail(),
-        divert(), run_blocking(|_| ()), ack_with(|_| async { Ok(()) });
+        divert(), run_blocking(|_| ()), ack_with(async |nodes| nodes.write(&text, "")), reason();
+    Job<String>: ack_with(async |nodes| nodes.write(&text, ""));
 
     NodeCache: synced(), caught_up(), changed(&any()),
         when(|view| view.data().filter(|data| **data == text).cloned());
@@ -181,9 +183,8 @@ const OUTSIDE_METHODS_MACRO: [(&str, &str); 13] = [
     ("", "revoke"),
     ("", "update"),
     ("", "try_update"),
-    ("", "transact_owned"),
-    // Exempt: spawned tasks use `transact_owned` instead.
     ("", "transact"),
+    ("Worker", "until"),
     // Exempt: these two are only `Send` if their runtime is.
     ("Builder", "connect"),
     ("", "dial"),
@@ -201,6 +202,7 @@ fn other_tasks() {
         delete_recursive(&client, &path).await;
         any::<ConfigReleases<RawSettings>>().prune().await;
         any::<TreeWalk>().next().await;
+        any::<WorkQueue<Utf8>>().work(async |job| client.delete(&job).await).until(client.sleep(any())).await;
     });
     spawn_sync(async {
         let (client, path) = any::<(Client, String)>();
@@ -212,7 +214,10 @@ fn other_tasks() {
         revoke(&client, &path).await;
         update(&client, &path, |_| Change::set(path.clone())).await;
         try_update(&client, &path, |_| Ok::<_, Error>(Change::set(path.clone()))).await;
-        transact_owned(&client, any(), async |mut nodes: Transaction| nodes.read(&path).await).await;
+        transact(&client, any(), async |nodes| nodes.read(&path).await).await;
+        let (borrowed, owned) = (path.as_str(), path.clone());
+        transact(&client, any(), async |nodes| nodes.read(borrowed).await).await;
+        transact(&client, any(), async move |nodes| nodes.read(&owned).await).await;
     });
 }
 

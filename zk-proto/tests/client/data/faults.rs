@@ -107,7 +107,8 @@ fn a_transaction_moves_data_exactly_once() {
         // No other client writes meanwhile, so there is no conflict for a policy to retry.
         env.write_and_settle(async || transact(&env.client, RetryPolicy::never(), move_job).await).await;
 
-        let read = async |nodes: &mut Transaction| Ok((nodes.read("/from").await?, nodes.read("/to").await?));
+        let read =
+            async |nodes: &mut Transaction| Ok::<_, Error>((nodes.read("/from").await?, nodes.read("/to").await?));
         let found = env.retry_once(async || transact(&env.client, RetryPolicy::never(), read).await).await;
         assert_eq!(found, (None, Some("job".into())));
     });

@@ -11,15 +11,15 @@ async fn fenced_write(
     fence: impl Fn(&mut Transaction) -> Result<(), Error>,
     meanwhile: impl AsyncFn(),
 ) -> (Result<(), Error>, u32) {
-    let mut runs = 0;
+    let runs = std::cell::Cell::new(0);
     let write = async |nodes: &mut Transaction| {
-        runs += 1;
+        runs.update(|runs| runs + 1);
         fence(nodes)?;
         nodes.read("/data").await?;
         meanwhile().await;
         nodes.write("/data", "fenced")
     };
-    (transact(client, RetryPolicy::default(), write).await, runs)
+    (transact(client, RetryPolicy::default(), write).await, runs.get())
 }
 
 #[track_caller]
@@ -194,7 +194,7 @@ fn a_fence_or_a_handle_of_another_client_or_chroot_is_invalid() {
             let (number, value) =
                 (AtomicNumber::new(&other, "/n").unwrap(), SharedValue::new(&other, "/v", Count).unwrap());
             let misuse = async |nodes: &mut Transaction| {
-                Ok([
+                Ok::<_, Error>([
                     nodes.fence(&guard),
                     number.get_in(nodes).await.map(drop),
                     number.set_in(nodes, 1),

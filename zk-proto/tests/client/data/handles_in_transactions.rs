@@ -2,7 +2,10 @@
 
 use crate::prelude::*;
 
-async fn commit<T>(env: &TestEnv, compute: impl AsyncFnMut(&mut Transaction) -> Result<T, Error>) -> Result<T, Error> {
+async fn commit<T>(
+    env: &TestEnv,
+    compute: impl AsyncFnOnce(&mut Transaction) -> Result<T, Error> + Clone,
+) -> Result<T, Error> {
     transact(&env.client, RetryPolicy::default(), compute).await
 }
 

@@ -2,7 +2,7 @@
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
-    Acl, AuthInfo, ErrorKind,
+    Acl, AuthInfo, Error, ErrorKind,
     code::OpCode,
     recipes::{RetryPolicy, SharedValue, Transaction, Utf8, transact},
     request::Op,
@@ -70,12 +70,11 @@ async fn a_transaction_whose_parent_appears_late_is_not_retried_after_a_lost_rep
 #[tokio::test(start_paused = true)]
 async fn an_error_of_the_closure_is_not_retried() {
     let (_cluster, client, _) = cluster_and_two_clients().await;
-    let mut calls = 0;
+    let calls = std::cell::Cell::new(0);
 
     // The closure's own error is final, even if it looks temporary and a second call would succeed.
     let failed = transact(&client, RetryPolicy::default(), async |_: &mut Transaction| {
-        calls += 1;
-        if calls == 1 { Err(ErrorKind::SessionChanged.into()) } else { Ok(()) }
+        if calls.replace(1) == 0 { Err(Error::from(ErrorKind::SessionChanged)) } else { Ok(()) }
     });
 
     assert_eq!(failed.await, Err(ErrorKind::SessionChanged.into()));
@@ -93,7 +92,7 @@ async fn an_error_for_a_state_that_never_existed_is_a_conflict() {
                 return Ok(());
             }
             other.multi().delete("/waiting", None).create("/running", b"job").await.unwrap();
-            nodes.read("/waiting").await?.map(drop).ok_or(ErrorKind::Declined.into())
+            nodes.read("/waiting").await?.map(drop).ok_or(Error::from(ErrorKind::Declined))
         });
 
         assert_eq!(find_job.await, expected);
@@ -113,7 +112,7 @@ async fn an_error_for_unchanged_nodes_is_final_after_one_round_trip_without_a_wr
         // A sibling of the missing node does not count as a change.
         other.create("/sibling", b"").await.unwrap();
         nodes.write("/b", "")?;
-        Err::<(), _>(ErrorKind::Declined.into())
+        Err::<(), Error>(ErrorKind::Declined.into())
     });
 
     assert_eq!(failed.await, Err(ErrorKind::Declined.into()));
@@ -139,4 +138,31 @@ async fn a_missing_chroot_is_not_retried() {
         timeout(MINUTE, value.set(&"a".into())).await.unwrap().unwrap_err().kind(),
         ErrorKind::NoChroot(_)
     ));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spawned_transaction_passes_the_programs_own_error_through() {
+    #[derive(Debug, PartialEq)]
+    enum Refusal {
+        Client,
+        Empty(String),
+    }
+    impl From<Error> for Refusal {
+        fn from(_: Error) -> Self {
+            Self::Client
+        }
+    }
+    let (cluster, client, _) = cluster_and_two_clients().await;
+    let path = "/stock".to_owned();
+
+    let refused = tokio::spawn(async move {
+        transact(&client, RetryPolicy::default(), async |nodes| {
+            nodes.write("/order", "")?;
+            nodes.read(&path).await?.ok_or_else(|| Refusal::Empty(path.clone()))
+        })
+        .await
+    });
+
+    assert_eq!(refused.await.unwrap(), Err(Refusal::Empty("/stock".into())));
+    assert!(cluster.get("/order").is_none());
 }

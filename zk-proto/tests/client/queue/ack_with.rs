@@ -48,11 +48,11 @@ async fn ack_and_count(
     let (item, claim) = (delivery.item().path().to_owned(), delivery.claim().to_owned());
     let counter = AtomicNumber::new(&env.client, "/count").unwrap().layout(NumberLayout::Decimal);
     let runs = Cell::new(0);
-    let count = async |mut nodes| {
+    let count = async |nodes: &mut Transaction| {
         runs.set(runs.get() + 1);
-        let count = counter.get_in(&mut nodes).await?;
-        counter.set_in(&mut nodes, count + 1)?;
-        meanwhile(runs.get(), &mut nodes).await
+        let count = counter.get_in(nodes).await?;
+        counter.set_in(nodes, count + 1)?;
+        meanwhile(runs.get(), nodes).await
     };
     let result = delivery.ack_with(count).await;
     env.clear_fault_filter();

@@ -49,10 +49,10 @@ async fn finish_job(client: &Client, name: &str, program: Program, log: &Log) ->
         log.push(Call { receipt: receipt.clone(), result: None });
         log.len() - 1
     };
-    let count = |mut nodes: Transaction| async move {
+    let count = async |nodes: &mut Transaction| {
         shard.iter().try_for_each(|shard| nodes.fence(shard))?;
-        let count = counter.get_in(&mut nodes).await?;
-        counter.set_in(&mut nodes, count + 1)?;
+        let count = counter.get_in(nodes).await?;
+        counter.set_in(nodes, count + 1)?;
         nodes.write(receipt, index.to_string())
     };
     let result = delivery.ack_with(count).await;

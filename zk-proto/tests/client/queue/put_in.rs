@@ -48,15 +48,15 @@ fn a_transaction_that_fails_or_conflicts_puts_nothing_for_that_run() {
     run(async |env| {
         let mails = mails(&env.client);
         env.other_client.create("/order", "new").await.unwrap();
-        let mut runs = 0;
+        let runs = std::cell::Cell::new(0);
 
         let conflicting = transact(&env.client, RetryPolicy::default(), async |nodes| {
-            runs += 1;
+            runs.update(|runs| runs + 1);
             nodes.read("/order").await?;
-            if runs == 1 {
+            if runs.get() == 1 {
                 env.other_client.set_data("/order", "changed").await?;
             }
-            mails.put_in(nodes, &runs.to_string())
+            mails.put_in(nodes, &runs.get().to_string())
         });
         assert_eq!(conflicting.await, Ok(()));
         let failing = transact(&env.client, RetryPolicy::default(), async |nodes| {
@@ -107,7 +107,7 @@ fn an_ack_can_put_the_next_job() {
             let delivery = mails.take().await.unwrap();
             loss.inspect(|loss| env.disconnect_at_next(OpCode::Multi, *loss));
 
-            assert_eq!(delivery.ack_with(async |mut nodes| mails.put_in(&mut nodes, &"next".into())).await, Ok(()));
+            assert_eq!(delivery.ack_with(async |nodes| mails.put_in(nodes, &"next".into())).await, Ok(()));
 
             assert_eq!(drain(&mails).await, ["next"], "{loss:?}");
         });

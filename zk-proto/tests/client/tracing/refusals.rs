@@ -79,7 +79,7 @@ fn a_transaction_without_permission_to_create_warns_only_if_it_writes() {
     record_recipes(async |env, recorder| {
         env.forbid("/app", Perms::CREATE).await;
 
-        let read = async |nodes: &mut Transaction| Ok((nodes.read("/a").await?, nodes.read("/b").await?));
+        let read = async |nodes: &mut Transaction| Ok::<_, Error>((nodes.read("/a").await?, nodes.read("/b").await?));
         assert_eq!(transact(&env.client, RetryPolicy::default(), read).await, Ok((None, None)));
         assert_eq!(recorder.take_above_debug(&env).await, [""; 0]);
 

@@ -331,7 +331,7 @@ impl Worker<NumberScript> {
                 let balance = decode_number(NumberLayout::Decimal, &data).unwrap_or(i64::MAX / 2);
                 nodes.write(path, (balance + delta).to_string())?;
             }
-            Ok(())
+            Ok::<_, Error>(())
         });
         let scope = self.call_scope(&[from, to, ABSENT]);
         let outcome = cancel_after_polls(transferring, self.draw_poll_limit(CANCEL_TRANSFER)).await;

@@ -37,10 +37,6 @@ fn updates(table: &mut Table) {
         })
         .burst("transact", &[Shared(Superlinear), Separate(Linear)], async |target, _| {
             transact(&target.client, RetryPolicy::default(), async |nodes| rewrite(nodes, &target.path).await).await
-        })
-        .burst("transact_owned", &[Shared(Superlinear)], async |target, _| {
-            let compute = |mut nodes| async move { rewrite(&mut nodes, &target.path).await };
-            transact_owned(&target.client, RetryPolicy::default(), compute).await
         });
     table
         .recipe("Update(exact)", async |target| {

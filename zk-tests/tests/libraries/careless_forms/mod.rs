@@ -119,7 +119,7 @@ fn writes_of_queues_need_only_a_question_mark() {
         any::<WorkQueue>().put_with_priority(1, b""),
         any::<WorkQueue>().put_all(&[]),
         any::<Delivery>().ack(),
-        any::<Delivery>().ack_with(async |_| Ok(())),
+        any::<Delivery>().ack_with(async |_| Ok::<_, Error>(())),
         any::<Delivery>().requeue_at_tail(),
         any::<Delivery>().divert(),
     );
@@ -138,8 +138,7 @@ fn writes_of_data_need_only_a_question_mark(
         try_update(client, "", |_| Ok::<_, Error>(Change::None)),
         any::<Update>().run(|_| Change::None),
         any::<Update>().try_run(|_| Ok::<_, Error>(Change::None)),
-        transact(client, any(), async |_: &mut Transaction| Ok(())),
-        transact_owned(client, any(), async |_| Ok(())),
+        transact(client, any(), async |_| Ok::<_, Error>(())),
         client.multi().set_data("/a", "", None).delete("/b", None),
         value.set_if_missing(&1),
         value.set(&1),
@@ -252,11 +251,11 @@ fn correct_blocking_work_and_fences_are_silent(client: &Client, lock: &Lock, lat
     let _ = |delivery: Delivery, shard: LockGuard, done: AtomicNumber, value: SharedValue<Count>| {
         tokio::spawn(async move {
             delivery
-                .ack_with(async |mut nodes| {
+                .ack_with(async |nodes| {
                     nodes.fence(&shard)?;
-                    value.get_in(&mut nodes).await?;
-                    let count = done.get_in(&mut nodes).await?;
-                    done.set_in(&mut nodes, count + 1)
+                    value.get_in(nodes).await?;
+                    let count = done.get_in(nodes).await?;
+                    done.set_in(nodes, count + 1)
                 })
                 .await
         })

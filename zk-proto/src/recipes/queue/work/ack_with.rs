@@ -15,7 +15,7 @@ use crate::{
     client::{Error, ErrorKind},
     recipes::{
         support::{
-            futures::BoxFuture, lost_write::with_late_write_tracker, retry_loop::RetryLoop, retry_policy::RetryPolicy,
+            futures::BoxFuture, lost_write::LateWriteTracker, retry_loop::RetryLoop, retry_policy::RetryPolicy,
             session::ErrorClass,
         },
         update::{Finisher, Transaction, transact_and_finish},
@@ -37,20 +37,25 @@ impl<'a> Ack<'a> {
         Self { claimed, was_sent: false.into(), has_lost_reply: false.into(), failure: OnceLock::new() }
     }
 
-    pub(super) async fn run<F>(&self, compute: impl FnMut(Transaction) -> F) -> Result<Settled, Error>
-    where
-        F: Future<Output = Result<(), Error>>,
-    {
+    /// The inner error is the function's.
+    pub(super) async fn run<E>(
+        &self,
+        compute: impl AsyncFnOnce(&mut Transaction) -> Result<(), E> + Clone,
+    ) -> Result<Result<Settled, E>, Error> {
         let client = &self.claimed.store.client;
         // Giving up after a conflict would repeat work that is done.
         let retries = RetryLoop::without_deadline(client, RetryPolicy::default());
-        let send = || async {
-            let result = transact_and_finish(client, retries, compute, Some(self)).await;
-            let result = self.failure.get().map_or_else(|| result.map(|()| Settled::Done), |failure| Ok(*failure));
-            TentativeResult { result, has_lost_reply: self.has_lost_reply.load(Relaxed) }
+        let tracker = LateWriteTracker::begin(client);
+        let (result, own_error) = match transact_and_finish(client, retries, compute, Some(self)).await {
+            Ok(Ok(())) => (Ok(Settled::Done), None),
+            Ok(Err(own_error)) => (Err(ErrorKind::Declined.into()), Some(own_error)),
+            Err(error) => (self.failure.get().copied().ok_or(error), None),
         };
-        let confirm = |tracker, tentative| self.claimed.account_for_late_write(tracker, tentative);
-        with_late_write_tracker(client, send, confirm).await
+        let tentative = TentativeResult { result, has_lost_reply: self.has_lost_reply.load(Relaxed) };
+        match (self.claimed.account_for_late_write(tracker, tentative).await, own_error) {
+            (Err(_), Some(own_error)) => Ok(Err(own_error)),
+            (settled, _) => settled.map(Ok),
+        }
     }
 
     /// Returns the result of a `run` that was dropped in an outage.

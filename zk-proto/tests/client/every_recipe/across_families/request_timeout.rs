@@ -16,7 +16,7 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
             // `TimedOut`.
             let gave_up = assert_duration(&env, LIMIT, update(client, "/a", |_| Change::set("1"))).await;
             assert_eq!(gave_up, Err(ErrorKind::GaveUp.into()));
-            let read = transact_owned(client, RetryPolicy::default(), async |mut nodes| nodes.read("/a").await);
+            let read = transact(client, RetryPolicy::default(), async |nodes| nodes.read("/a").await);
             assert_eq!(assert_duration(&env, LIMIT, read).await, Err(ErrorKind::GaveUp.into()));
             let number = AtomicNumber::new(client, "/a").unwrap();
             assert_eq!(assert_duration(&env, LIMIT, number.add(1)).await, Err(ErrorKind::GaveUp.into()));

@@ -108,21 +108,21 @@ async fn conflicts_of_ack_with_repeat_no_job_whatever_the_request_timeout() {
             let Service { log, plan, .. } = service.clone();
             workers.spawn(async move {
                 let (queue, sent) = (queue(&client), AtomicNumber::new(&client, "/sent").unwrap());
-                let count = async |mut nodes: Transaction| {
-                    let count = sent.get_in(&mut nodes).await?;
-                    sent.set_in(&mut nodes, count + 1)
+                let count = async |nodes: &mut Transaction| {
+                    let count = sent.get_in(nodes).await?;
+                    sent.set_in(nodes, count + 1)
                 };
                 if is_runner {
                     let runner = queue.work(async |job| {
                         log.run_job(&job, &plan).await?;
-                        Ok::<_, JobError>(job.ack_with(&count).await?)
+                        Ok::<_, JobError>(job.ack_with(count).await?)
                     });
                     return runner.until(std::future::pending::<()>()).await.unwrap();
                 }
                 loop {
                     let delivery = queue.take().await.unwrap();
                     log.run(Count.read(&delivery.item().data()).unwrap(), "", &plan).await.unwrap();
-                    delivery.ack_with(&count).await.unwrap();
+                    delivery.ack_with(count).await.unwrap();
                 }
             });
         }

@@ -156,7 +156,7 @@ async fn a_handler_continues_after_its_ack_and_cannot_undo_or_repeat_it() {
     cluster.delay_replies(10 * MS);
     queue(&client).put(&0).await.unwrap();
     let second_acks = Mutex::new(Vec::new());
-    let write = async |mut nodes: Transaction| nodes.write("/sent", "1");
+    let write = async |nodes: &mut Transaction| nodes.write("/sent", "1");
 
     let runner = queue(&client).work(async |job| {
         // The guard watches its claim by now.
@@ -186,7 +186,7 @@ async fn blocking_jobs_run_side_by_side_and_may_ack_themselves() {
         assert_ne!(*job, 7, "seven");
         if *job % 2 == 0 {
             let path = format!("/sent-{}", *job);
-            hold.wait(job.ack_with(async |mut nodes| nodes.write(&path, "")))?;
+            hold.wait(job.ack_with(async |nodes| nodes.write(&path, "")))?;
         }
         count.fetch_add(1, SeqCst);
         Ok::<_, JobError>(())

@@ -276,7 +276,7 @@ impl Worker<JobScript> {
         self.with_job(text, |job| job.is_done = true);
         drop(registered);
         if self.once_in(3) {
-            job.ack_with(async |_| Ok(())).await?;
+            job.ack_with(async |_| Ok::<_, Error>(())).await?;
             self.count("done by ack_with");
         }
         self.count("done");

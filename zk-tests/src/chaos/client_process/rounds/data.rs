@@ -8,7 +8,7 @@ use zk_proto::{
     recipes::{
         AtomicNumber, BulkWrites, Change, ChildrenCache, ConfigReleases, Effect, IdAllocator, RawSettings, RetryPolicy,
         Settings, SharedMap, SharedValue, Transaction, TreeCache, TreeWalk, Utf8, WriteBatcher, delete_recursive,
-        ensure_path, transact_owned, update,
+        ensure_path, transact, update,
     },
     request::Op,
 };
@@ -64,12 +64,12 @@ pub(super) async fn updates(round: &Round) -> Verdict {
     let from = round.child("from");
     let to = round.child("to");
     update(&round.actor, &from, |_| Change::set("order")).await?;
-    let move_order = async |mut nodes: Transaction| {
+    let move_order = async |nodes: &mut Transaction| {
         let Some(order) = nodes.read(&from).await? else { return Ok(()) };
         nodes.delete(&from)?;
         nodes.write(&to, order)
     };
-    transact_owned(&round.actor, RetryPolicy::default(), move_order).await?;
+    transact(&round.actor, RetryPolicy::default(), move_order).await?;
     round.linger().await?;
     check_equal("the old node", round.witness.exists(&from).await?, None)?;
     check_equal("the moved data", round.witness.get_data(&to).await?.0, "order".into())

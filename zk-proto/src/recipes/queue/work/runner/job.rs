@@ -47,11 +47,15 @@ impl<T> Job<T> {
     ///
     /// As [`Delivery::ack_with`], but the job keeps its claim. Return the error from the handler.
     /// [`ErrorKind::NotHeld`] also if the job is already acknowledged, or its handler has ended.
-    pub async fn ack_with<F>(&self, compute: impl FnMut(Transaction) -> F) -> Result<(), Error>
-    where
-        F: Future<Output = Result<(), Error>>,
-    {
-        let running = self.running.upgrade().filter(|running| !running.is_acked()).ok_or(ErrorKind::NotHeld)?;
+    pub async fn ack_with<E: From<Error>>(
+        &self,
+        compute: impl AsyncFnOnce(&mut Transaction) -> Result<(), E> + Clone,
+    ) -> Result<(), E> {
+        let running = self
+            .running
+            .upgrade()
+            .filter(|running| !running.is_acked())
+            .ok_or_else(|| Error::from(ErrorKind::NotHeld))?;
         let _in_flight = AckInFlight::begin(&running.acks);
         running.delivery.ack_with_writes("Job::ack_with", compute).await?;
         running.acks.with(|acks| acks.has_succeeded = true);

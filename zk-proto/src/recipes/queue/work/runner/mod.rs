@@ -117,7 +117,6 @@ impl<C: ValueCodec> WorkQueue<C> {
     /// files.work_blocking(|file, _hold| std::fs::remove_file(&*file)).concurrency(4).until(stop).await
     /// # }
     /// ```
-    #[expect(clippy::type_complexity, reason = "the type of a closure has no name")]
     pub fn work_blocking<H, E>(
         &self,
         handler: H,

@@ -83,7 +83,7 @@ enum Event {
     Claimed {
         candidate: Candidate,
         sent_at: Instant,
-        result: Result<Option<Delivery>, Error>,
+        result: Result<Option<Box<Delivery>>, Error>,
     },
     Settled {
         job: Arc<RunningJob>,
@@ -331,14 +331,14 @@ impl<'a> Slots<'a> {
             }
             let sent_at = queue.store.client.driver_time();
             self.claims.push(Box::pin(async move {
-                let result = queue.claim_candidate(&mut candidate).await;
+                let result = queue.claim_candidate(&mut candidate).await.map(|delivery| delivery.map(Box::new));
                 Event::Claimed { candidate, sent_at, result }
             }));
         }
         self.claims.len() > before
     }
 
-    fn handle_claim(&mut self, sent_at: Instant, delivery: Option<Delivery>) -> Option<Arc<RunningJob>> {
+    fn handle_claim(&mut self, sent_at: Instant, delivery: Option<Box<Delivery>>) -> Option<Arc<RunningJob>> {
         let now = self.queue.store.client.driver_time();
         self.pace.round_trip = now.saturating_since(sent_at);
         let mut idle_backoff = self.queue.worker.backoffs.resume();
@@ -347,7 +347,7 @@ impl<'a> Slots<'a> {
             return None;
         };
         idle_backoff.reset();
-        let job = RunningJob::new(delivery, now);
+        let job = RunningJob::new(*delivery, now);
         let Some(error) = job.reason_to_skip() else {
             self.running += 1;
             return Some(job);
