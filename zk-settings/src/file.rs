@@ -44,20 +44,41 @@ pub(crate) fn read(path: &Path, timeout: Option<Duration>) -> Result<(String, Ve
     }
 }
 
-/// Decodes a text, and ends all its lines with LF.
-pub(crate) fn decode(name: &str, bytes: &[u8], default_encoding: DefaultEncoding) -> Result<String, SettingsError> {
+/// A decoded file.
+pub(crate) struct Text<'a> {
+    name: &'a str,
+    /// Its lines end with LF. U+FFFD replaces bytes that do not decode.
+    pub(crate) contents: String,
+    has_bad_bytes: bool,
+}
+
+impl Text<'_> {
+    /// Fails if `part` of the contents, which begins in `line`, has bytes that did not decode.
+    pub(crate) fn require_readable(&self, part: &str, line: usize) -> Result<(), SettingsError> {
+        if self.has_bad_bytes && part.contains(char::REPLACEMENT_CHARACTER) {
+            return Err(SettingsError::at_line(self.name, line, NOT_TEXT));
+        }
+        Ok(())
+    }
+}
+
+/// Decodes a text. The caller decides in which parts it accepts bytes that do not decode.
+pub(crate) fn decode<'a>(
+    name: &'a str,
+    bytes: &[u8],
+    default_encoding: DefaultEncoding,
+) -> Result<Text<'a>, SettingsError> {
     if bytes.len() > MAX_FILE_BYTES {
         return Err(SettingsError::new(name, format_args!("it is larger than the limit of {MAX_FILE_BYTES} bytes")));
     }
-    let (text, _, had_errors) = match default_encoding {
+    let (text, _, has_bad_bytes) = match default_encoding {
         DefaultEncoding::Latin1 if Encoding::for_bom(bytes).is_none() => (decode_latin1(bytes), UTF_8, false),
         DefaultEncoding::Latin1 | DefaultEncoding::Utf8 => UTF_8.decode(bytes),
     };
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let contents = text.replace("\r\n", "\n").replace('\r', "\n");
     // Binary files and other encodings have NULs, which decode without an error.
-    let is_bad = |character| character == '\0' || (had_errors && character == char::REPLACEMENT_CHARACTER);
-    match text.lines().position(|line| line.contains(is_bad)) {
+    match contents.lines().position(|line| line.contains('\0')) {
         Some(index) => Err(SettingsError::at_line(name, index + 1, NOT_TEXT)),
-        None => Ok(text),
+        None => Ok(Text { name, contents, has_bad_bytes }),
     }
 }

@@ -28,7 +28,8 @@
 //!
 //! A file may have at most [`MAX_FILE_BYTES`], and may end its lines with LF, CR LF or CR. With a
 //! byte-order mark, it is UTF-8 or UTF-16. Without one, properties are ISO 8859-1, as in Java, and
-//! other files are UTF-8. Final line breaks are not part of a secret.
+//! other files are UTF-8. In Java's files, other bytes are an error only in a value that the client
+//! uses. Final line breaks are not part of a secret.
 //!
 //! Relative file names start at the working directory, as in Java. If a file is a pipe, its writer
 //! must close it within [`Settings::connect_timeout`], or 10 s if that is not set.
@@ -69,6 +70,6 @@ pub mod internal {
     pub use crate::{
         acl::is_secret_of_kafka,
         file::NOT_TEXT,
-        value::{parse_duration, parse_size},
+        value::{LONGEST_TIME, parse_duration, parse_size},
     };
 }

@@ -34,6 +34,9 @@ impl Settings {
 
 fn parse(name: &str, bytes: &[u8]) -> Result<Settings, SettingsError> {
     let text = file::decode(name, bytes, DefaultEncoding::Utf8)?;
+    // TOML requires UTF-8 even in comments.
+    (1..).zip(text.contents.lines()).try_for_each(|(number, line)| text.require_readable(line, number))?;
+    let text = text.contents;
     let error_at = |offset, reason: &str| {
         let line = 1 + text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
         SettingsError::at_line(name, line, reason)

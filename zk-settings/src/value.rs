@@ -5,6 +5,10 @@ use std::time::Duration;
 /// 24 days: the protocol counts milliseconds in an `i32`, which overflows on the 25th day.
 const MAX_DURATION: Duration = Duration::from_secs(24 * 24 * 3600);
 
+/// About 30,000 years. Adding a much longer time to a clock's reading would overflow. Not part of
+/// the API.
+pub const LONGEST_TIME: Duration = Duration::from_secs(1_000_000_000_000);
+
 /// Parses a time with units, such as `10s`, `500ms`, `1.5s` or `1m 30s`. Not part of the API.
 ///
 /// # Errors
@@ -16,10 +20,27 @@ pub fn parse_duration(text: &str) -> Result<Duration, &'static str> {
         return Err("the unit M is ambiguous: write m for minutes");
     }
     refuse_split_number(text)?;
-    humantime::parse_duration(text.trim()).map_err(|error| match error {
-        humantime::DurationError::NumberOverflow => "the time is too long, or too precise for its unit",
-        _ => "expected a time with a unit, such as \"10s\", \"500ms\" or \"2m\"",
-    })
+    // `humantime` can panic when a sum overflows, so it gets one term at a time.
+    let mut sum = Duration::ZERO;
+    let mut rest = text.trim();
+    loop {
+        let (term, after) = split_after_unit(rest);
+        let time = humantime::parse_duration(term).map_err(|error| match error {
+            humantime::DurationError::NumberOverflow => "the time is too long, or too precise for its unit",
+            _ => "expected a time with a unit, such as \"10s\", \"500ms\" or \"2m\"",
+        })?;
+        sum = sum.checked_add(time).filter(|sum| *sum <= LONGEST_TIME).ok_or("the time is too long")?;
+        if after.is_empty() {
+            return Ok(sum);
+        }
+        rest = after;
+    }
+}
+
+/// Splits a text after its first run of letters.
+fn split_after_unit(text: &str) -> (&str, &str) {
+    let from_unit = text.trim_start_matches(|character: char| !character.is_alphabetic());
+    text.split_at(text.len() - from_unit.trim_start_matches(char::is_alphabetic).len())
 }
 
 /// Parses a timeout. A bare number is refused, because it means milliseconds to Java and seconds to
@@ -48,11 +69,22 @@ pub fn parse_size(text: &str) -> Result<usize, &'static str> {
     const TOO_LARGE: &str = "the size must be less than 2 GiB";
     refuse_split_number(text)?;
     let text = text.trim();
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit = text[number.len()..].to_ascii_lowercase();
+    let number = number.trim_end();
+    let has_prefix = match unit.trim_suffix('b') {
+        "" => false,
+        "k" | "ki" | "m" | "mi" | "g" | "gi" | "t" | "ti" => true,
+        _ => return Err(EXPECTED),
+    };
+    // The library would skip blanks, complete `1e+` and round `1e-3`. awk prints `1e+06`.
+    let is_number = number.ends_with(|last: char| last.is_ascii_digit()) && !number.contains([' ', '-']);
     // There are no fractions of a byte, so `1.000` may mean a thousand.
-    if text.contains('.') && !text.contains(['k', 'K', 'm', 'M', 'g', 'G']) {
+    if !is_number || (number.contains('.') && !has_prefix) {
         return Err(EXPECTED);
     }
     match parse_size::Config::new().with_binary().parse_size(text) {
+        Ok(0) if number.contains(|digit| matches!(digit, '1'..='9')) => Err("the size is less than a byte"),
         // The length of a frame is an `i32`.
         Ok(bytes) if i32::try_from(bytes).is_ok() => usize::try_from(bytes).map_err(|_| TOO_LARGE),
         Ok(_) | Err(parse_size::Error::PosOverflow) => Err(TOO_LARGE),

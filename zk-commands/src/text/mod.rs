@@ -6,8 +6,8 @@ use std::{borrow::Cow, time::Duration};
 
 use jiff::Timestamp;
 use zk_proto::SessionId;
-use zk_settings::internal::parse_duration;
 pub(crate) use zk_settings::internal::parse_size as size;
+use zk_settings::internal::{LONGEST_TIME, parse_duration};
 
 /// Parses a time as settings do, such as `500ms` or `1m 30s`. A number without a unit means seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
@@ -16,7 +16,8 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         // Scripts compute numbers such as `.333`, which the parser of settings refuses.
         (Some(count), unit) => {
             let unit = if unit.is_empty() { Duration::from_secs(1) } else { parse_duration(&format!("1{unit}"))? };
-            Duration::try_from_secs_f64(count * unit.as_secs_f64()).map_err(|_| "the time is too long")?
+            let time = Duration::try_from_secs_f64(count * unit.as_secs_f64()).ok();
+            time.filter(|time| *time <= LONGEST_TIME).ok_or("the time is too long")?
         }
         (None, _) => parse_duration(text)?,
     };

@@ -16,6 +16,9 @@ use super::{
 };
 use crate::error::SettingsError;
 
+/// How the keys of a ZooKeeper client begin.
+pub(super) const CLIENT_PREFIXES: [&str; 3] = ["zookeeper.", "java.", "jute."];
+
 /// Characters before a property that was commented out, or copied from a script.
 const LEADING_PUNCTUATION: [char; 6] = ['#', '!', '"', '\'', ' ', '\t'];
 
@@ -102,6 +105,6 @@ fn has_further_assignment(property: &Property) -> bool {
     })
 }
 
-fn configures_zookeeper_client(key: &str) -> bool {
-    ["zookeeper.", "java.", "jute."].iter().any(|prefix| key.starts_with(prefix))
+pub(super) fn configures_zookeeper_client(key: &str) -> bool {
+    CLIENT_PREFIXES.iter().any(|prefix| key.starts_with(prefix))
 }

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fmt::Display};
 
 use super::{joined, properties::Property, security_keys::is_security_setting};
-use crate::error::SettingsError;
+use crate::{error::SettingsError, file::Text};
 
 /// ZooKeeper's names, and Kafka's for the same properties.
 const KAFKA_ALIASES: [(&str, &str); 11] = [
@@ -24,12 +24,17 @@ const KAFKA_ALIASES: [(&str, &str); 11] = [
 /// The properties of a file that have not been taken yet.
 pub(super) struct Keys<'a> {
     file: &'a str,
+    text: &'a Text<'a>,
     remaining: BTreeMap<String, Property>,
 }
 
 impl<'a> Keys<'a> {
     /// Keeps the last value of each key. Trims keys and values, as ZooKeeper's `ZKConfig` does.
-    pub(super) fn new(file: &'a str, properties: Vec<Property>) -> Result<Self, SettingsError> {
+    pub(super) fn new(file: &'a str, text: &'a Text<'a>, properties: Vec<Property>) -> Result<Self, SettingsError> {
+        if let Some(property) = properties.iter().find(|property| is_own_key_in_disguise(&property.key)) {
+            let reason = "the key is not ASCII: remove invisible characters, and save the whole file in one encoding";
+            return Err(SettingsError::at_line(file, property.line, reason));
+        }
         joined::refuse_joined_properties(file, &properties)?;
         let trim = |text: &str| text.trim_matches(|character| character <= ' ').to_owned();
         let mut remaining = BTreeMap::new();
@@ -38,7 +43,7 @@ impl<'a> Keys<'a> {
             property.value = trim(&property.value);
             remaining.insert(property.key.clone(), property);
         }
-        Ok(Self { file, remaining })
+        Ok(Self { file, text, remaining })
     }
 
     pub(super) fn len(&self) -> usize {
@@ -60,6 +65,7 @@ impl<'a> Keys<'a> {
             return Err(self.error(kafka, format_args!("{key} in line {} has another value", zookeeper.line)));
         }
         let Some(property) = zookeeper.or(kafka) else { return Ok(None) };
+        self.text.require_readable(&property.value, property.line)?;
         parse(&property.value).map(Some).map_err(|reason| self.error(&property, reason))
     }
 
@@ -78,8 +84,7 @@ impl<'a> Keys<'a> {
             Some(property) => {
                 // The message omits the key: after a typo in a password's line, it holds the
                 // password.
-                let hint = if property.key.is_ascii() { "" } else { "; its key has a character that is not ASCII" };
-                let reason = format!("this security setting is unknown or not supported{hint}");
+                let reason = "this security setting is unknown or not supported";
                 Err(SettingsError::at_line(self.file, property.line, reason))
             }
             None => Ok(()),
@@ -94,4 +99,11 @@ impl<'a> Keys<'a> {
     fn error(&self, property: &Property, reason: impl Display) -> SettingsError {
         SettingsError::at_line(self.file, property.line, format_args!("{}: {reason}", property.key))
     }
+}
+
+/// Returns whether a key would be the client's without its characters beyond ASCII, such as a
+/// byte-order mark in the middle of a file. The keys of other programs may have any character.
+fn is_own_key_in_disguise(key: &str) -> bool {
+    let visible = key.replace(|character: char| !character.is_ascii(), "");
+    !key.is_ascii() && (joined::configures_zookeeper_client(&visible) || is_security_setting(&visible))
 }

@@ -6,7 +6,7 @@ use super::jaas::{self, Module, OptionValue};
 use crate::{
     credentials::Sasl,
     error::{SettingsError, display_name},
-    file::{self, DefaultEncoding},
+    file::{self, DefaultEncoding, Text},
     kerberos::KerberosLogin,
     value,
 };
@@ -64,7 +64,8 @@ pub(crate) fn parse(
     section: &str,
     warnings: &mut Vec<SettingsError>,
 ) -> Result<Sasl, SettingsError> {
-    let mut sections = jaas::parse(name, &file::decode(name, bytes, DefaultEncoding::Utf8)?)?;
+    let text = file::decode(name, bytes, DefaultEncoding::Utf8)?;
+    let mut sections = jaas::parse(name, &text.contents)?;
     let mut modules = sections.remove(section).unwrap_or_default().into_iter();
     let Some(module) = modules.next() else {
         let reason = format!("it has no section {} with a login module", display_name(section));
@@ -74,7 +75,7 @@ pub(crate) fn parse(
         let reason = "a second login module in one section is not supported";
         return Err(SettingsError::at_line(name, second.line, reason));
     }
-    let mut options = Options { file: name, module };
+    let mut options = Options { file: name, text: &text, module };
     let login = match options.module.class.as_str() {
         KERBEROS_MODULE => kerberos(&mut options, warnings)?,
         class if DIGEST_MODULES.contains(&class) => {
@@ -138,13 +139,15 @@ fn without_scheme(keytab: &str) -> String {
 /// The options of a module that have not been taken yet.
 struct Options<'a> {
     file: &'a str,
+    text: &'a Text<'a>,
     module: Module,
 }
 
 impl Options<'_> {
     /// Removes an option, and returns its value with each `${name}` expanded.
     fn take(&mut self, key: &'static str) -> Result<Option<String>, SettingsError> {
-        let Some(OptionValue { text: value, .. }) = self.module.options.remove(key) else { return Ok(None) };
+        let Some(OptionValue { text: value, line }) = self.module.options.remove(key) else { return Ok(None) };
+        self.text.require_readable(&value, line)?;
         let reason = "it has a ${…} that is not set: there are only user.home, user.name, user.dir and /";
         expand(&value).map(Some).ok_or_else(|| self.error(key, reason))
     }

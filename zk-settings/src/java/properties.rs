@@ -42,11 +42,6 @@ pub(super) fn parse(name: &str, text: &str) -> Result<Vec<Property>, SettingsErr
     for (line, mut parts) in logical_lines(text) {
         let joined = parts.concat();
         let (raw_key, raw_value) = split(&joined);
-        // Bytes that another program has appended to a file in UTF-16 decode as Chinese characters.
-        if !raw_key.is_ascii() {
-            let reason = "the key is not ASCII: remove invisible characters, and save the whole file in one encoding";
-            return Err(SettingsError::at_line(name, line, reason));
-        }
         let (Some(key), Some(value)) = (unescape(raw_key), unescape(raw_value)) else {
             return Err(SettingsError::at_line(
                 name,

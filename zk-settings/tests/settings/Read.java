@@ -27,11 +27,6 @@ public class Read {
     static String fromProperties(Path file) throws IOException {
         Properties properties = new Properties();
         properties.load(new ByteArrayInputStream(Files.readAllBytes(file)));
-        // Unlike Java, the crate refuses a key with bytes that are not ASCII. In the random files,
-        // those always begin with 0xc3, which none of their escapes yields.
-        if (properties.stringPropertyNames().stream().anyMatch(key -> key.indexOf(0xc3) >= 0)) {
-            throw new IOException("a key is not ASCII");
-        }
         return properties.getProperty("zookeeper.ssl.keyStore.password").trim();
     }
 }

@@ -149,3 +149,17 @@ fn tickets_that_cannot_be_renewed_cause_a_warning() {
     assert!(matches!(settings.sasl, Some(Sasl::Kerberos(_))));
     assert!(settings.warnings()[0].reason().starts_with("renewTGT: this client cannot renew"));
 }
+
+#[test]
+fn only_a_value_that_the_client_uses_must_be_utf_8() {
+    let in_latin_1 = |password: &str| {
+        let text = format!(
+            "// Jörg\n/* café */ Server {{ a.Module required user_jörg=\"größe\"; }};\n\
+             Client {{ {DIGEST} serviceName=\"café\" username=bob\npassword=\"{password}\"; }};"
+        );
+        Sasl::from_jaas(&Vec::from_iter(text.chars().map(|character| u8::try_from(character).unwrap())), "Client")
+    };
+
+    assert_eq!(in_latin_1("secret"), Ok(bob("secret")));
+    assert_error_contains(in_latin_1("größe"), &["line 4: ", "save the file as UTF-8"]);
+}

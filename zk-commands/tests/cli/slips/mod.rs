@@ -3,6 +3,7 @@
 
 mod chroots;
 mod lines;
+mod misread_values;
 mod missing_input;
 mod open_nodes;
 mod warnings;
