@@ -33,6 +33,7 @@ static STATE: Mutex<State> = Mutex::new(State {
     is_process_ending: false,
     ctrl_c_ends_only_command: false,
     is_command_interrupted: false,
+    ignores_reloads: false,
     needs_output: false,
     is_output_closed: false,
     waker: None,
@@ -45,6 +46,8 @@ struct State {
     ctrl_c_ends_only_command: bool,
     /// The user has pressed Ctrl-C in the shell since the current command began.
     is_command_interrupted: bool,
+    /// A [`ReloadGuard`] is in effect.
+    ignores_reloads: bool,
     /// An [`OutputGuard`] exists.
     needs_output: bool,
     /// The reader of standard output has ended.
@@ -73,6 +76,27 @@ pub(crate) fn handle_signals_if_pid_one(json: bool) -> Result<(), Failure> {
     if std::process::id() == 1 { install_handler_once(json) } else { Ok(()) }
 }
 
+/// Without a terminal, ignores SIGHUP, SIGUSR1 and SIGUSR2 while the guard exists and no child
+/// process runs. Operators send such a "reload" to a service on every host, also to its standbys.
+///
+/// At a terminal, SIGHUP means that the user has left.
+pub(crate) fn ignore_reloads(json: bool) -> Result<ReloadGuard, Failure> {
+    state().ignores_reloads = !platform::has_controlling_terminal();
+    let guard = ReloadGuard;
+    // A handler, unlike `SIG_IGN`, is not inherited by the child.
+    install_handler_once(json)?;
+    Ok(guard)
+}
+
+/// The guard of [`ignore_reloads`].
+pub(crate) struct ReloadGuard;
+
+impl Drop for ReloadGuard {
+    fn drop(&mut self) {
+        state().ignores_reloads = false;
+    }
+}
+
 fn install_handler_once(json: bool) -> Result<(), Failure> {
     static HAS_HANDLER: AtomicBool = AtomicBool::new(false);
     let had_handler = HAS_HANDLER.swap(true, Ordering::Relaxed);
@@ -84,10 +108,14 @@ fn install_handler_once(json: bool) -> Result<(), Failure> {
 
 fn handle_interrupt(interrupt: Interrupt, json: bool) {
     let ends_only_command = interrupt.is_ctrl_c() && state().ctrl_c_ends_only_command;
+    let is_ignored = interrupt.may_ask_to_reload() && state().ignores_reloads;
     // If there is a child process, `offer_signal` handles the signal. If there is none and `zk` is
     // about to exit, it keeps one from starting.
-    let forbids_new_child = !ends_only_command;
+    let forbids_new_child = !ends_only_command && !is_ignored;
     if let child::Offer::Handled = child::offer_signal(interrupt, forbids_new_child) {
+        return;
+    }
+    if is_ignored {
         return;
     }
     if ends_only_command {

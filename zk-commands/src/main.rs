@@ -43,7 +43,10 @@ fn main() -> ExitCode {
         Err(error) => return note::print_parse_error(&error),
     };
     let json = options.json;
-    let outcome = interrupt::handle_signals_if_pid_one(json).and_then(|()| command.run(&options.load()?));
+    let outcome = interrupt::handle_signals_if_pid_one(json).and_then(|()| {
+        let options = if command.uses_servers() { options.load()? } else { options };
+        command.run(&options)
+    });
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.print(json),

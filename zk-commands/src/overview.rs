@@ -32,6 +32,10 @@ except for errors in the command line. The field \"data\" contains text; binary 
 --auth and --auth-file override ZK_AUTH, and an --auth after the command's name overrides every \
 --auth before the name. The file of --auth-file must contain credentials.
 
+Other users can read options in the process list. So the commands that can run without end refuse \
+--auth, a password in --sasl, and PEM text in --tls-key: lock, elect, watch, mirror --follow, \
+create -e, wait without --timeout, and shell at a terminal. Use a variable or a file.
+
 The options for PEM files also accept PEM text instead of a file name. If a variable or the \
 properties name only tcp:// servers, --tls and --tls-ca would have no effect, so they cause an \
 error.

@@ -12,7 +12,7 @@ pub use crate::system::{LogThread, sleep_time::SleepTime};
 #[cfg(feature = "std")]
 pub use crate::system::{is_regular, log_or_skip, read_file, wait_for_pipe};
 #[cfg(feature = "tls")]
-pub use crate::tls::provider::default_provider;
+pub use crate::tls::{input::is_file_contents, provider::default_provider};
 pub use crate::{
     acl::digest_hash::lacks_hash,
     path::chroot::{OPTION_MARKS, find_stray_character, hide_options},

@@ -32,7 +32,7 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
 
 /// Reads credentials, one per line. Skips empty lines and comments. Refuses a final blank, and
 /// a `#` after a blank, because they may or may not belong to the password.
-fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
+pub(super) fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
     let may_be_pipe = !path.is_file() && !file.is_terminal();
     let text = match read(&file, may_be_pipe.then_some(timeout)) {
@@ -66,6 +66,12 @@ fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
         return Err(Failure::usage(format_args!("there are no credentials in {file}")).about("--auth-file"));
     }
     Ok(all)
+}
+
+/// Returns whether another process would find the same credentials under this name.
+pub(super) fn can_be_read_by_child(path: &Path) -> bool {
+    let is_descriptor = ["-", "/dev/stdin", "/dev/fd", "/proc/self"].iter().any(|name| path.starts_with(name));
+    path.is_file() && !is_descriptor
 }
 
 fn looks_like_credentials(path: &Path) -> bool {

@@ -88,6 +88,17 @@ impl Process {
     }
 }
 
+/// Returns whether `/proc` has this process, and it has not ended.
+pub(super) fn is_in_procfs(identity: Identity) -> bool {
+    let stat = fs::read(format!("/proc/{}/stat", identity.0)).unwrap_or_default();
+    Process::parse_stat(&String::from_utf8_lossy(&stat)).is_some_and(|now| now.identity() == identity && !now.has_ended)
+}
+
+/// Returns the name of a process's program, from `/proc`. Its arguments may contain secrets.
+pub(super) fn program_name(id: i32) -> Option<String> {
+    Some(fs::read_to_string(format!("/proc/{id}/comm")).ok()?.trim_end().into())
+}
+
 pub(super) fn has_procfs() -> bool {
     Path::new("/proc/self/stat").exists()
 }

@@ -143,6 +143,6 @@ fn without_password(path: &Path) -> PathBuf {
 }
 
 /// Returns whether a supposed file name is really PEM text, or a key or key store in Base64.
-fn is_file_contents(path: &Path) -> bool {
+pub fn is_file_contents(path: &Path) -> bool {
     pem::looks_like_contents(path.as_os_str().as_encoded_bytes())
 }

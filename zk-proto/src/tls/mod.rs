@@ -84,7 +84,7 @@ mod channel;
 mod common_name;
 mod error;
 mod identity;
-mod input;
+pub(crate) mod input;
 mod options;
 mod pem;
 pub(crate) mod provider;

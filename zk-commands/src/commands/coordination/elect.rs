@@ -12,7 +12,7 @@ use zk_proto::{
 
 use super::lock::{RUN_DETAILS, RUN_HELP, in_session, refuse_open_path};
 use crate::{
-    child::{self, CommandOutcome, GuardedCommand, HeldNode},
+    child::{self, CommandOutcome, GuardedCommand, HeldNode, Remaining},
     failure::{About, Exit, Failure, Needs},
     input::node_path::NodePath,
     interrupt,
@@ -23,7 +23,7 @@ use crate::{
 
 /// Take part in an election, and run a command while leading
 ///
-/// When the command ends, the next candidate leads.
+/// When the command exits, zk ends the processes that it has left, and the next candidate leads.
 ///
 /// zk joins the elections of Curator's LeaderLatch, or, with --layout, of Curator's LeaderSelector
 /// or kazoo's Election.
@@ -118,7 +118,7 @@ impl Elect {
         let term = self.wait_for_term(client, candidacy)?;
         let held_node = HeldNode { path: &self.path, node: term.path(), token: term.fencing_token() };
         let term_ended = announce_term_and_wait_for_end(client, &self.path, candidacy, &term);
-        let outcome = self.guarded_command.run_until_lost(options, client, &held_node, term_ended)?;
+        let outcome = self.guarded_command.run_until_lost(options, client, &held_node, Remaining::Ended, term_ended)?;
 
         // Step down, unless leadership is already gone. `Lost` alone does not prove that: the
         // client may have reconnected and regained leadership while the command was stopping.

@@ -5,3 +5,4 @@ pub(crate) mod elect;
 pub(crate) mod lock;
 pub(crate) mod wait;
 pub(crate) mod watch;
+mod withheld_events;

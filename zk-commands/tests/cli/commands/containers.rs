@@ -153,9 +153,12 @@ fn zk_exits_and_leaves_its_node_if_it_cannot_kill_a_worker() {
     }
     let (server, zk) = in_memory();
     let script = write_job_script("job-container-unkillable", "WORKER & read line; kill -TERM $$");
-    // With `-D`, strace runs beside `zk`, which stays PID 1.
-    let mut container =
-        start_container(&zk, &format!("strace -D {FORBID_KILL} zk lock /a --grace 200ms -- sh {script}"));
+    // With `-D`, strace runs beside `zk`, which stays PID 1. It does not follow the watchdog, so
+    // the session timeout keeps that from killing the worker.
+    let mut container = start_container(
+        &zk,
+        &format!("strace -D {FORBID_KILL} zk --session-timeout 40s lock /a --grace 200ms -- sh {script}"),
+    );
     let node = container.stdout_line().split_once(' ').unwrap().1.to_owned();
 
     container.close_stdin();

@@ -30,11 +30,11 @@ pub(super) fn is_running(process: &str) -> bool {
     fs::read_to_string(format!("/proc/{process}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
 }
 
-fn is_reaped(process: &str) -> bool {
+pub(super) fn is_reaped(process: &str) -> bool {
     fs::metadata(format!("/proc/{process}")).is_err()
 }
 
-fn start_on_terminal(zk: &Zk, line: &str) -> Running {
+pub(super) fn start_on_terminal(zk: &Zk, line: &str) -> Running {
     Running::of(terminal_command(&format!("{} -s {} {line}", crate::zk_binary(), zk.servers())))
 }
 
@@ -50,9 +50,12 @@ fn assert_lock_loss_ends_worker(zk: &Zk, mut running: Running) {
 #[test]
 fn workers_have_ended_when_zk_reports_the_loss() {
     let (_server, zk) = in_memory();
-    for (name, start) in
-        [("job-foreground", "WORKER"), ("job-orphan", "(WORKER &)"), ("job-own-session", "setsid WORKER &")]
-    {
+    for (name, start) in [
+        ("job-foreground", "WORKER"),
+        ("job-orphan", "(WORKER &)"),
+        ("job-own-session", "setsid WORKER &"),
+        ("job-daemon", "(setsid WORKER &)"),
+    ] {
         let arguments = format!("/a --grace 200ms -- sh {}", write_job_script(name, start));
         assert_lock_loss_ends_worker(&zk, zk.start(&format!("lock {arguments}")));
         assert_lock_loss_ends_worker(&zk, zk.start(&format!("elect {arguments}")));
@@ -94,45 +97,6 @@ fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
 }
 
 #[test]
-fn workers_have_ended_when_a_signal_releases_the_lock() {
-    let (_server, zk) = in_memory();
-    // `setsid -w` runs the script in a new Unix session, and so in another process group.
-    for wrapper in ["", "setsid -w "] {
-        let mut running =
-            zk.start(&format!("lock /a --grace 200ms -- {wrapper}sh {}", write_job_script("job-signal", "WORKER &")));
-        let (worker, _) = read_worker_pid_and_lock_node(&mut running);
-
-        running.signal("TERM");
-
-        assert_eq!(running.child.wait().unwrap().code(), Some(128 + SIGTERM));
-        assert!(!is_running(&worker), "{wrapper}");
-    }
-}
-
-#[test]
-fn dead_workers_are_reaped_and_surviving_workers_cause_a_warning() {
-    let (_server, zk) = in_memory();
-    let mut running = zk.start(&format!("lock /a -- sh {}", write_job_script("job-ends", "(WORKER &); (WORKER &)")));
-    let (first, _) = read_worker_pid_and_lock_node(&mut running);
-    let (second, _) = read_worker_pid_and_lock_node(&mut running);
-    let kill = |process: &str| Command::new("sh").args(["-c", &format!("kill -9 {process}")]).status();
-    // Both workers are orphans, because their subshells have exited. `zk` adopts orphans, so it
-    // must reap this one.
-    kill(&first).unwrap();
-    wait_until("the process is reaped", || is_reaped(&first));
-
-    // The script reads this line and exits normally. `zk` stops workers only after a lost lock or a
-    // signal, so the second one survives, with a warning.
-    running.stdin.take().unwrap().write_all(b"end\n").unwrap();
-
-    assert_eq!(running.child.wait().unwrap().code(), Some(0));
-    assert!(is_running(&second));
-    kill(&second).unwrap();
-    let stderr = running.wait_for_exit().stderr;
-    assert!(stderr.contains("processes that it started run on"), "{stderr}");
-}
-
-#[test]
 fn a_grace_period_that_outlasts_the_session_is_refused() {
     let (_server, zk) = in_memory();
     // `zk` reports a loss early enough for the grace period to end before the session can expire.
@@ -159,25 +123,7 @@ fn workers_have_ended_after_a_kill_of_the_command() {
 
     send_signal(&script_pid, "KILL");
 
-    assert!(!running.child.wait().unwrap().success());
-    assert!(!is_running(&worker));
-}
-
-#[test]
-fn workers_have_ended_after_a_second_signal() {
-    let (_server, zk) = in_memory();
-    let mut running =
-        zk.start(&format!("lock /a --grace 500ms -- sh {}", write_job_script("job-two-signals", "echo $$; WORKER &")));
-    let script_pid = running.stdout_line();
-    let (worker, _) = read_worker_pid_and_lock_node(&mut running);
-
-    running.signal("TERM");
-    wait_until("the script is reaped", || is_reaped(&script_pid));
-    // `zk` now waits out the worker's grace period. Another signal must not make it exit and leave
-    // the worker running.
-    running.signal("TERM");
-
-    assert!(!running.child.wait().unwrap().success());
+    assert_eq!(running.child.wait().unwrap().code(), Some(128 + 9));
     assert!(!is_running(&worker));
 }
 
@@ -276,25 +222,27 @@ fn the_procfs_of_another_pid_namespace_is_not_used() {
     }
 }
 
-/// Types Ctrl-C once the worker runs, and waits for the exit. Returns the worker's process id, and
-/// the text that the terminal has shown.
-fn press_ctrl_c(line: &str) -> (String, String) {
+/// Types Ctrl-C once the worker runs. Returns the terminal, and the worker's process id.
+fn press_ctrl_c(line: &str) -> (Running, String) {
     let mut running = Running::of(terminal_command(line));
     let (worker, _) = read_worker_pid_and_lock_node(&mut running);
     running.stdin.as_mut().unwrap().write_all(b"\x03").unwrap();
-    running.child.wait().unwrap();
-    (worker, std::io::read_to_string(running.stdout.take().unwrap()).unwrap())
+    (running, worker)
 }
 
 #[test]
-fn without_procfs_ctrl_c_ends_an_orphan_before_the_release() {
-    let (_server, zk) = in_memory();
+fn without_procfs_ctrl_c_releases_the_lock_only_after_an_orphan_has_ended() {
+    let (server, zk) = in_memory();
     let line = format!("lock /a --grace 200ms -- sh {}", write_job_script("job-ctrl-c", "trap '' HUP; (WORKER &)"));
     let Some(line) = without_procfs(&zk, "ctrl-c", Ps::Works, &line) else { return };
 
-    let (worker, shown) = press_ctrl_c(&line);
+    let (mut running, worker) = press_ctrl_c(&line);
 
-    assert!(!is_running(&worker), "{shown}");
+    let shown = running.stdout_line();
+    assert!(shown.contains(&format!("waiting for the command's processes to stop: {worker}")), "{shown}");
+    assert_eq!(server.children("/a").unwrap().len(), 1);
+    send_signal(worker, "KILL");
+    assert_eq!(running.child.wait().unwrap().code(), Some(128 + SIGINT));
 }
 
 #[test]
@@ -305,8 +253,10 @@ fn without_procfs_an_orphan_in_a_shared_group_only_causes_a_warning() {
     // This script shares the group of `zk`, so the orphan could be its own.
     let script = temp_file("shares-group", format!("trap : INT; {line}; true").as_bytes());
 
-    let (worker, shown) = press_ctrl_c(&format!("sh {script}"));
+    let (mut running, worker) = press_ctrl_c(&format!("sh {script}"));
 
+    running.child.wait().unwrap();
+    let shown = std::io::read_to_string(running.stdout.take().unwrap()).unwrap();
     assert!(is_running(&worker), "{shown}");
     send_signal(worker, "KILL");
     assert!(shown.contains("processes that the command may have started run on"), "{shown}");

@@ -91,7 +91,7 @@ fn the_example_of_the_docs_keeps_a_file_up_to_date() {
     let contents = || fs::read_to_string(folder.join("db.conf")).unwrap_or_default();
     zk.ok("create -p /config/db old");
     let mut shell = zk.external_command("sh");
-    shell.args(["-c", &format!("exec {}", example.replace("--initial", "--initial -n 3"))]).current_dir(&folder);
+    shell.args(["-c", &format!("exec {example}")]).current_dir(&folder);
 
     let mut watch = Running::of(shell);
 
@@ -99,6 +99,26 @@ fn the_example_of_the_docs_keeps_a_file_up_to_date() {
     zk.ok("set /config/db new");
     wait_until("the file has the new data", || contents() == "new");
     zk.ok("rm /config/db");
-    watch.child.wait().unwrap();
+    watch.wait_for_stderr("while /config/db was missing; still watching");
     assert_eq!(contents(), "new");
+    zk.ok("create /config/db back");
+    wait_until("the file has the data of the new node", || contents() == "back");
+}
+
+#[test]
+fn only_a_failure_while_the_node_is_missing_keeps_the_watch() {
+    let (_server, zk) = in_memory();
+    zk.run("watch --initial -n 1 /a -- false").fails(1, &["the command failed"]);
+    let watches = ["/a", "-R /a"].map(|arguments| {
+        let mut watch = zk.start(&format!("watch --initial {arguments} -- false"));
+        watch.wait_for_stderr("still watching");
+        watch
+    });
+
+    zk.ok("create /a");
+
+    for watch in watches {
+        let Exited { status, stderr } = watch.wait_for_exit();
+        assert_eq!((status.code(), &*stderr), (Some(1), "zk: /a: the command failed with exit code 1\n"));
+    }
 }

@@ -1,5 +1,5 @@
-//! What happens to the processes of a command when `zk lock` or `zk elect` is itself killed. The
-//! tests use the workers of `descendants.rs`.
+//! What happens to the processes of a command when `zk lock` or `zk elect` is itself killed or
+//! paused. The tests use the workers of `descendants.rs`.
 
 #![cfg(target_os = "linux")]
 
@@ -23,6 +23,14 @@ fn is_asleep(process: &str) -> bool {
     fs::read_to_string(format!("/proc/{process}/stat")).unwrap().contains(") S ")
 }
 
+/// Returns the id of the watchdog of the `zk` with this id.
+pub(super) fn watchdog_of(zk: &str) -> Option<String> {
+    let children = fs::read_to_string(format!("/proc/{zk}/task/{zk}/children")).unwrap();
+    let is_watchdog =
+        |id: &&str| fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| line.ends_with(b"command watchdog\0"));
+    children.split_whitespace().find(is_watchdog).map(String::from)
+}
+
 impl Job {
     fn of(mut running: Running) -> Self {
         let mut next_id = || {
@@ -36,16 +44,9 @@ impl Job {
         Self { running, zk, worker }
     }
 
-    fn watchdog(&self) -> Option<String> {
-        let children = fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.zk)).unwrap();
-        let is_watchdog =
-            |id: &&str| fs::read(format!("/proc/{id}/cmdline")).is_ok_and(|line| line == b"command watchdog\0");
-        children.split_whitespace().find(is_watchdog).map(String::from)
-    }
-
     /// Kills `zk`, and waits until its watchdog, if any, has done its work.
     fn kill_zk(&self) {
-        let watchdog = self.watchdog();
+        let watchdog = watchdog_of(&self.zk);
         send_signal(&self.zk, "KILL");
         wait_until("zk has ended", || !is_running(&self.zk) && !watchdog.as_deref().is_some_and(is_running));
     }
@@ -74,8 +75,14 @@ fn start_without_terminal(zk: &Zk, line: &str) -> Running {
 fn workers_die_with_zk() {
     let (_server, zk) = in_memory();
     // `env -i` removes the variables of `zk`, and `timeout` starts another process group.
-    let starts =
-        ["WORKER", "(env -i WORKER &)", "(timeout 60 WORKER &)", "env -i timeout 60 WORKER", "setsid -w WORKER"];
+    let starts = [
+        "WORKER",
+        "(env -i WORKER &)",
+        "(timeout 60 WORKER &)",
+        "env -i timeout 60 WORKER",
+        "setsid -w WORKER",
+        "(setsid WORKER &)",
+    ];
     for (index, start) in starts.into_iter().enumerate() {
         for command in ["lock", "elect"] {
             println!("{command}: {start}");
@@ -130,7 +137,7 @@ fn the_workers_of_a_nested_lock_die_with_the_outer_zk() {
 fn a_signal_to_all_processes_of_zk_does_not_end_the_watchdog() {
     let (_server, zk) = in_memory();
     let job = Job::of(start_without_terminal(&zk, &format!("zk lock /a -- {}", script("signals", "WORKER"))));
-    let watchdog = job.watchdog().unwrap();
+    let watchdog = watchdog_of(&job.zk).unwrap();
     wait_until("the watchdog waits", || is_asleep(&watchdog));
 
     for signal in ["HUP", "INT", "QUIT", "TERM", "USR1", "USR2"] {
@@ -141,9 +148,10 @@ fn a_signal_to_all_processes_of_zk_does_not_end_the_watchdog() {
 }
 
 #[test]
-fn a_daemon_survives_zk() {
+fn an_allowed_daemon_survives_zk() {
     let (_server, zk) = in_memory();
-    let job = Job::of(start_without_terminal(&zk, &format!("zk lock /a -- {}", script("daemon", "(setsid WORKER &)"))));
+    let line = format!("zk lock /a --allow-daemons -- {}", script("daemon", "(setsid WORKER &)"));
+    let job = Job::of(start_without_terminal(&zk, &line));
     let stat = format!("/proc/{}/stat", job.worker);
     wait_until("zk has adopted it", || fs::read_to_string(&stat).unwrap().contains(&format!(") S {} ", job.zk)));
 
@@ -164,10 +172,85 @@ fn with_on_loss_warn_workers_survive_zk() {
 }
 
 #[test]
-fn the_worker_of_a_command_that_has_ended_survives_zk() {
+fn the_worker_of_a_command_that_has_exited_dies_with_zk() {
     let (_server, zk) = in_memory();
-    let mut job = Job::of(start_without_terminal(&zk, &format!("zk lock /a -- {}", script("ended", "WORKER &"))));
-    let watchdog = job.watchdog().unwrap();
+    let line = format!("zk lock /a -- {}", script("exited", "(env -i setsid WORKER &)"));
+    let mut job = Job::of(start_without_terminal(&zk, &line));
+    job.running.close_stdin();
+    job.running.wait_for_stderr("keeping the lock");
+
+    job.assert_worker_dies_with_zk();
+}
+
+#[test]
+fn workers_have_ended_before_the_session_of_a_paused_zk_expires() {
+    let (_server, zk) = in_memory();
+    let jobs = [("lock", "/a"), ("elect", "/b")].map(|(command, path)| {
+        let line = format!("zk --session-timeout 4s {command} {path} -- {}", script(command, "WORKER"));
+        (Job::of(start_without_terminal(&zk, &line)), command, path)
+    });
+    // The watchdog leaves a command alone for as long as `zk` works.
+    thread::sleep(Duration::from_secs(5));
+    assert!(jobs.iter().all(|(job, ..)| is_running(&job.worker)));
+
+    jobs.iter().for_each(|(job, ..)| send_signal(&job.zk, "STOP"));
+
+    for (mut job, command, path) in jobs {
+        let mut next_holder = zk.start(&format!("{command} {path} -- echo next"));
+        assert_eq!(next_holder.stdout_line(), "next");
+        assert!(!is_running(&job.worker), "{command}");
+        send_signal(&job.zk, "CONT");
+        assert_eq!(job.running.child.wait().unwrap().code(), Some(exit::LOCK_LOST), "{command}");
+    }
+}
+
+/// Returns the dynamic loader of `zk`, or `None` if the test must be skipped.
+fn dynamic_loader() -> Option<String> {
+    if skip::without_program("ldd") {
+        return None;
+    }
+    let libraries = String::from_utf8(Command::new("ldd").arg(crate::zk_binary()).output().unwrap().stdout).unwrap();
+    libraries.split_whitespace().find(|word| word.starts_with('/') && word.contains("/ld-")).map(String::from)
+}
+
+#[test]
+fn workers_die_with_a_zk_that_runs_through_the_dynamic_loader() {
+    let Some(loader) = dynamic_loader() else { return };
+    let (_server, zk) = in_memory();
+    for (index, options) in ["", "--library-path /none"].into_iter().enumerate() {
+        let line = format!("{loader} {options} {} lock /{index} -- {}", crate::zk_binary(), script("loader", "WORKER"));
+
+        Job::of(start_without_terminal(&zk, &line)).assert_worker_dies_with_zk();
+    }
+}
+
+#[test]
+fn no_command_runs_without_its_watchdog_unless_a_loss_only_warns() {
+    let Some(loader) = dynamic_loader() else { return };
+    let (server, zk) = in_memory();
+    let mut holder = zk.start_words(&["lock", "/a", "--", "sh", "-c", "echo held; read line"]);
+    holder.stdout_line();
+    let link = temp_folder("deleted-zk").join("zk");
+    std::os::unix::fs::symlink(crate::zk_binary(), &link).unwrap();
+    let [mut refused, mut warning] = ["kill", "warn"].map(|on_loss| {
+        start_without_terminal(&zk, &format!("{loader} {} lock /a --on-loss {on_loss} -- echo ran", link.display()))
+    });
+    wait_until("both wait", || server.children("/a").unwrap().len() == 3);
+
+    fs::remove_file(link).unwrap();
+    holder.close_stdin();
+
+    assert_eq!([refused.stdout_line(), warning.stdout_line()], ["", "ran"]);
+    let Exited { status, stderr } = refused.wait_for_exit();
+    assert!(status.code() == Some(exit::ZK_FAILED) && stderr.contains("its watchdog has failed"), "{stderr}");
+}
+
+#[test]
+fn the_allowed_worker_of_a_command_that_has_exited_survives_zk() {
+    let (_server, zk) = in_memory();
+    let line = format!("zk lock /a --allow-daemons -- {}", script("ended", "WORKER &"));
+    let mut job = Job::of(start_without_terminal(&zk, &line));
+    let watchdog = watchdog_of(&job.zk).unwrap();
 
     job.running.stdin.take().unwrap().write_all(b"end\n").unwrap();
 

@@ -184,8 +184,9 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     // Only the refused password may end the commands. The long session timeout and
     // `--on-suspend expired` keep the restart itself from doing so.
     let holders = ["lock /lock", "elect /election --again --on-suspend expired"].map(|line| {
-        let mut running =
-            start_script(&zk, &format!("--sasl digest-md5:app:first --session-timeout 600s {line}"), EXITS_ON_SIGNAL);
+        let mut command = zk.command(&["--session-timeout", "600s"]);
+        command.args(line.split(' ')).args(["--", "sh", "-c", EXITS_ON_SIGNAL]).env("ZK_SASL", "digest-md5:app:first");
+        let mut running = Running::of(command);
         running.stdout_line();
         running
     });
@@ -337,6 +338,66 @@ fn a_command_that_cannot_start_is_reported_without_the_server() {
 
     assert!(!outcome.stderr.contains("server"), "{outcome}");
     outcome.fails(exit::NOT_FOUND, &["no-such-program"]);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn the_message_says_what_a_script_lacks() {
+    let (_server, zk) = in_memory();
+    for (index, (contents, code, advice)) in [
+        ("echo ran", exit::NOT_EXECUTABLE, "a first line such as #!/bin/sh"),
+        (r"#!/bin/sh\r\necho ran", exit::NOT_FOUND, "check its #! line and its line ends"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let script = temp_folder("bad-scripts").join(index.to_string());
+        let script = script.display();
+        zk.run_in_bash(&format!("printf '{contents}' >{script} && chmod +x {script}")).ok();
+
+        for line in ["lock /a", "elect /b", "watch --initial /c"] {
+            zk.run(&format!("{line} -- {script}")).fails(code, &[advice]);
+        }
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn without_a_terminal_a_reload_ends_no_waiting_zk() {
+    let (server, zk) = in_memory();
+    let mut holder = start_script(&zk, "lock /a", WAITS_FOR_STDIN);
+    holder.stdout_line();
+    let mut waiting = ["lock /a", "elect /a --layout curator-selector", "watch /w"].map(|line| {
+        let mut command = zk.external_command("setsid");
+        command.args(["env", "--default-signal", "zk"]).args(line.split(' ')).args(["--", "echo", "ran"]);
+        Running::of(command)
+    });
+    wait_until("all are contenders", || server.children("/a").unwrap().len() == 3);
+    waiting[2].wait_for_stderr("watching");
+
+    for signal in ["HUP", "USR1", "USR2"] {
+        waiting.iter().for_each(|running| running.signal(signal));
+    }
+
+    zk.ok("create /w");
+    holder.close_stdin();
+    assert_eq!(waiting.each_mut().map(Running::stdout_line), ["ran"; 3]);
+}
+
+#[test]
+fn at_a_terminal_a_hangup_ends_a_waiting_zk() {
+    if without_terminal() {
+        return;
+    }
+    let (server, zk) = in_memory();
+    let script = format!("echo $$; exec env --default-signal {} -s {} watch /w", crate::zk_binary(), zk.servers());
+    let mut terminal = Running::of(terminal_command(&format!("sh {}", temp_file("hangup", script.as_bytes()))));
+    let id = terminal.stdout_line();
+    wait_until("the watch is set", || !server.watches().is_empty());
+
+    send_signal(id.trim_end(), "HUP");
+
+    assert_eq!(terminal.wait_for_exit().status.code(), Some(128 + SIGHUP));
 }
 
 #[test]

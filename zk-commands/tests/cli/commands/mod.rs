@@ -24,7 +24,10 @@ mod many_acls;
 #[cfg(unix)]
 mod mirroring;
 mod nodes;
+mod remaining_processes;
 mod searching;
 mod transactions;
 mod trees;
 mod unkillable;
+#[cfg(unix)]
+mod withheld_events;

@@ -133,6 +133,27 @@ fn only_a_create_of_the_root_creates_a_missing_chroot() {
 }
 
 #[test]
+fn a_start_script_may_create_its_chroot_each_time() {
+    on_each_server("ensure-chroot", |zk| {
+        zk.ok("create /parent");
+        let below = Zk::on(format!("{}/parent/app", zk.servers()));
+        let created = below.json("create -p /");
+
+        assert_eq!(below.json("create -p /"), created);
+        zk.set_irreversible_acl("/parent", "world:anyone:d");
+        assert_eq!(below.ok("create -p /"), "/\n");
+    });
+    let (_server, zk) = in_memory();
+    assert_eq!(zk.ok("create -p /"), "/\n");
+    let below = Zk::on(format!("{}/app", zk.servers()));
+    below.ok("create -p /");
+    // The existing node may differ from what these lines ask for.
+    for line in ["create /", "create -p / data", "create -p / --acl world:anyone:r", "create -p -c /"] {
+        below.run(line).fails(exit::CONFLICT, &["node exists"]);
+    }
+}
+
+#[test]
 fn create_sets_the_given_acl() {
     on_each_server("create-acl", |zk| {
         zk.ok("create --acl world:anyone:r --acl ip:127.0.0.1:cdrwa /a x");

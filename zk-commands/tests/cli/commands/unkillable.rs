@@ -3,7 +3,10 @@
 
 #![cfg(target_os = "linux")]
 
-use super::descendants::{is_running, read_worker_pid_and_lock_node, write_job_script};
+use super::{
+    descendants::{is_running, read_worker_pid_and_lock_node, write_job_script},
+    killed_zk::watchdog_of,
+};
 use crate::prelude::*;
 
 const KEEPS_NODE: &str = "keeping its node until it ends";
@@ -32,6 +35,8 @@ impl Job {
         let mut running = Running::of(command);
         let zk = running.stdout_line();
         let (worker, node) = read_worker_pid_and_lock_node(&mut running);
+        // strace does not follow the watchdog, which could thus kill what `zk` cannot.
+        send_signal(watchdog_of(&zk).unwrap(), "KILL");
         Some(Self { running, zk, worker, node })
     }
 
@@ -60,7 +65,7 @@ impl Drop for Job {
     }
 }
 
-/// A script that sends itself SIGTERM when its input ends, because `zk` fails to forward that signal.
+/// A script that crashes when its input ends.
 const SCRIPT_ENDS_BY_SIGNAL: &str = "WORKER & read line; kill -TERM $$";
 
 #[test]
@@ -97,25 +102,39 @@ fn a_surviving_node_stays_until_the_worker_of_an_ended_script_has_ended() {
 }
 
 #[test]
-fn after_sigterm_the_node_stays_until_the_worker_has_ended() {
+fn after_a_crash_the_node_stays_until_the_worker_has_ended() {
     let (server, zk) = in_memory();
     let Some(mut job) = Job::start(&zk, "job-deploy", "elect", SCRIPT_ENDS_BY_SIGNAL) else { return };
 
-    send_signal(&job.zk, "TERM");
     job.running.close_stdin();
 
     job.assert_node_stays_until_worker_ends(&server, &zk, 128 + SIGTERM);
 }
 
 #[test]
+fn after_a_stop_the_node_stays_until_the_worker_has_ended() {
+    let (server, zk) = in_memory();
+    let Some(mut job) = Job::start(&zk, "job-stop", "elect", SCRIPT_ENDS_BY_SIGNAL) else { return };
+
+    send_signal(&job.zk, "TERM");
+    job.running.close_stdin();
+
+    job.running.wait_for_stderr("waiting for the command's processes to stop");
+    assert!(server.get(&job.node).is_some());
+    send_signal(&job.worker, "KILL");
+    assert_eq!(job.exit_code(), Some(128 + SIGTERM));
+}
+
+#[test]
 fn a_second_signal_ends_the_wait_for_a_worker() {
     let (server, zk) = in_memory();
     let Some(mut job) = Job::start(&zk, "job-second", "lock", SCRIPT_ENDS_BY_SIGNAL) else { return };
-    send_signal(&job.zk, "TERM");
     job.running.close_stdin();
     job.running.wait_for_stderr(KEEPS_NODE);
 
+    // Different signals cannot merge into one.
     send_signal(&job.zk, "TERM");
+    send_signal(&job.zk, "INT");
 
     assert_eq!(job.exit_code(), Some(128 + SIGTERM));
     assert!(is_running(&job.worker));

@@ -181,12 +181,12 @@ fn the_tour_of_the_docs_runs_in_order() {
 }
 
 #[test]
-fn the_help_of_watch_states_when_the_last_value_may_be_old() {
+fn the_help_of_watch_states_which_changes_go_unnoticed() {
     let (_server, zk) = in_memory();
 
     let help = Vec::from_iter(zk.ok("watch --help").split_whitespace()).join(" ");
 
-    assert!(help.contains("the latest, unless the node was briefly unreadable"), "{help}");
+    assert!(help.contains("Changes of an unreadable descendant go unnoticed"), "{help}");
 }
 
 #[test]

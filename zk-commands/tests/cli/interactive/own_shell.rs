@@ -181,23 +181,26 @@ fn redirected_output_gets_only_the_results() {
 }
 
 #[test]
-fn piped_results_end_their_line_before_the_next_prompt() {
+fn a_pipe_gets_whole_lines_of_results_and_no_typed_keys() {
     if without_terminal() {
         return;
     }
     let (_server, zk) = in_memory();
     zk.ok("create /a stored");
     let output = temp_file("shell-tee", b"");
-    let mut shell = TerminalShell::start(&zk, &format!("sh -c 'zk shell | tee {output}'"));
-    shell.wait_for(PROMPT);
+    // Under `setsid`, the terminal is only standard input, as under `su -c`.
+    for wrapper in ["", "setsid -w"] {
+        let mut shell = TerminalShell::start(&zk, &format!("sh -c '{wrapper} zk shell | tee {output}'"));
+        shell.wait_for(PROMPT);
 
-    shell.press("get /a\r");
-    shell.wait_for("stored");
-    shell.wait_for(PROMPT);
-    shell.exit();
+        shell.press("addauth digest app:hunter2\r");
+        shell.wait_for("hunter2");
+        shell.press("get /a\r");
+        shell.wait_for("stored");
+        shell.exit();
 
-    let log = fs::read_to_string(output).unwrap();
-    assert!(log.split_once("stored\n").is_some_and(|(_, rest)| rest.contains(PROMPT)), "{log:?}");
+        assert_eq!(fs::read_to_string(&output).unwrap(), "stored\n", "{wrapper}");
+    }
 }
 
 #[test]

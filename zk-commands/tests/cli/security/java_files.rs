@@ -235,3 +235,23 @@ fn variables_set_the_timeouts_unless_options_override_them() {
     assert_eq!(requested("--session-timeout 6s", "invalid"), 6000);
     run_with_env(&zk, "ls /", &[("ZK_REQUEST_TIMEOUT", "5000")]).fails(exit::USAGE, &["ZK_REQUEST_TIMEOUT", "unit"]);
 }
+
+#[test]
+fn a_command_without_a_server_ignores_the_settings_of_a_client() {
+    let zk = Zk::without_server();
+    let files = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cli/data/missing-acl");
+    let lines = [
+        "digest bob:pw".into(),
+        "help get".into(),
+        "completion bash".into(),
+        "x509 /none".into(),
+        format!("log {files}/log.1"),
+        format!("snapshot {files}/snapshot.2"),
+    ];
+    for line in lines {
+        let expected = zk.run(&line).to_string();
+        for variable in [("ZK_SESSION_TIMEOUT", "30000"), ("ZK_REQUEST_TIMEOUT", "5000"), ("ZK_JAAS", "/none.conf")] {
+            assert_eq!(run_with_env(&zk, &line, &[variable]).to_string(), expected, "{variable:?}");
+        }
+    }
+}

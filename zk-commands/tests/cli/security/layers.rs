@@ -322,8 +322,8 @@ fn a_trailing_newline_and_kubernetes_service_variables_are_ignored() {
 
 #[test]
 fn an_ignored_but_harmless_setting_causes_one_warning() {
-    struct Case {
-        options: &'static str,
+    struct Case<'a> {
+        options: &'a str,
         name: &'static str,
         value: &'static str,
     }
@@ -332,8 +332,12 @@ fn an_ignored_but_harmless_setting_causes_one_warning() {
         // These two names probably belong to another program.
         Case { options: "", name: "ZK_ACL", value: "a" },
         Case { options: "", name: "ZK_AUTHORIZER", value: "a" },
-        // This asks for authentication, which `--auth` already provides.
-        Case { options: "--auth digest:a:b", name: "ZK_ENABLE_AUTH", value: "yes" },
+        // This asks for authentication, which `--auth-file` already provides.
+        Case {
+            options: &format!("--auth-file {}", temp_file("redundant-auth", b"digest:a:b")),
+            name: "ZK_ENABLE_AUTH",
+            value: "yes",
+        },
         // Unlike a blank file, `/dev/null` is empty on purpose.
         Case { options: "", name: "ZK_CLIENT_CONFIG", value: "/dev/null" },
     ] {

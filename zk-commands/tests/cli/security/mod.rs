@@ -12,3 +12,5 @@ mod java_files;
 mod layers;
 #[cfg(unix)]
 mod limits;
+#[cfg(unix)]
+mod visible_secrets;

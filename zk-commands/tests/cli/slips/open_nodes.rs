@@ -82,13 +82,14 @@ fn a_new_lock_below_a_private_node_needs_a_default_acl() {
     let (_server, zk) = in_memory();
     zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
 
+    let ops = format!("--auth-file {}", temp_file("ops-auth", b"digest:ops:secret"));
     for command in ["lock", "elect"] {
-        let line = format!("{OPS} {command} /private/{command} -- echo ran");
+        let line = format!("{ops} {command} /private/{command} -- echo ran");
         zk.run(&line).fails(exit::USAGE, &[REFUSAL]);
         assert_eq!(run_with_default_acl(&zk, "auth::cdrwa", &line).stdout_text(), "ran\n");
     }
     // No other client can delete a contender of this lock.
-    zk.ok(&format!("{OPS} lock /private -- true"));
+    zk.ok(&format!("{ops} lock /private -- true"));
 }
 
 #[test]
@@ -135,10 +136,10 @@ fn the_command_of_a_lock_gets_the_default_acl_of_the_properties_file() {
     let (server, zk) = in_memory();
     let folder = temp_folder("child-properties");
     fs::write(folder.join("kafka.properties"), "zookeeper.set.acl=true").unwrap();
-    // The path is relative, and the command changes its directory.
+    // The path is relative, and the command changes its directory. It cannot inherit a pipe.
     let locked = |line| {
-        let lock = "lock --client-config kafka.properties /lock";
-        zk.run_in_bash(&format!("cd '{}' && zk {OPS} {lock} -- sh -c 'cd / && zk {line}'", folder.display()))
+        let lock = "lock --auth-file <(echo digest:ops:secret) --client-config kafka.properties /lock";
+        zk.run_in_bash(&format!("cd '{}' && zk {lock} -- sh -c 'cd / && zk {line}'", folder.display()))
     };
 
     let without_credentials = locked("create /a".into());

@@ -67,8 +67,9 @@ fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
 fn mirror_follow_does_not_copy_changes_of_system_nodes() {
     let [(_old, on_old), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
     let before = new.dump("/zookeeper");
+    let auth = temp_file("super-auth", AUTH_AS_SUPER.trim_prefix("--auth ").as_bytes());
     let mut live_mirror = on_old
-        .start(&format!("{AUTH_AS_SUPER} mirror / / --no-preserve-root --other {} --follow", new.connect_string()));
+        .start(&format!("--auth-file {auth} mirror / / --no-preserve-root --other {} --follow", new.connect_string()));
     live_mirror.wait_for_stderr("following");
 
     on_old.ok(&format!("{AUTH_AS_SUPER} set /zookeeper/config server.1=old"));
