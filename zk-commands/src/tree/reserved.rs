@@ -10,6 +10,8 @@ use crate::{
 };
 
 const ZOOKEEPER: &str = "/zookeeper";
+/// The path of a checkpoint of `mirror --follow` is this prefix and the escaped path of its tree.
+pub(crate) const MIRROR_CHECKPOINTS: &str = "/zookeeper/mirror-";
 /// Reserved on ClickHouse Keeper only. On ZooKeeper, this is a node like any other.
 const KEEPER: &str = "/keeper";
 

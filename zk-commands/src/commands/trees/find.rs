@@ -38,13 +38,13 @@ Examples:
   zk find /app/config --newer 1h -l             recent changes of data
   zk find / --min-children 10000 -l             nodes that are slow to list
   zk find / --larger 100k -l
-  zk find /jobs --min-depth 1 --no-children --older 3d | zk rm -f -
+  zk find /jobs --min-depth 1 --no-children --persistent --older 3d | zk rm -f -
 
 The root of the tree can match too, unless --min-depth is 1 or more. A parent's age is that of its \
 own data, so an old parent may have new children.
 
 Age does not show that a node is unused: the nodes of locks, leaders and members keep their first \
-data for as long as they are in use.";
+data for as long as they are in use. --persistent leaves out those that belong to a session.";
 
 /// List the nodes in a tree that match all conditions
 #[derive(Args, Debug)]
@@ -102,6 +102,10 @@ pub(crate) struct Find {
     /// The node is ephemeral
     #[arg(long)]
     ephemeral: bool,
+
+    /// The node is not ephemeral. That includes containers and nodes with a TTL
+    #[arg(long, conflicts_with_all = ["ephemeral", "session"])]
+    persistent: bool,
 
     /// The node is an ephemeral node of this session, given by its id (0x…)
     #[arg(long, value_name = "SESSION", value_parser = text::session)]
@@ -219,7 +223,8 @@ impl Find {
     }
 
     fn matches_owner(&self, stat: &Stat) -> bool {
-        if self.ephemeral && !crate::tree::is_ephemeral(stat) {
+        let is_ephemeral = crate::tree::is_ephemeral(stat);
+        if (self.ephemeral && !is_ephemeral) || (self.persistent && is_ephemeral) {
             return false;
         }
         let Some(session) = self.session else { return true };

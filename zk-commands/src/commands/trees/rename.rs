@@ -122,7 +122,7 @@ impl Mv {
     /// Reads the source tree, and plans the copy and the deletion of each node.
     fn plan<'a>(
         &self,
-        options: &Options,
+        options: &'a Options,
         source: TreeRoot<'_>,
         target: TreeRoot<'a>,
     ) -> Result<WritePlan<'a>, Failure> {

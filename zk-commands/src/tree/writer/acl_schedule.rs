@@ -47,7 +47,7 @@ pub(super) struct AclSchedule {
     pub(super) after: Vec<SetAcl>,
     /// The number of nodes that have a temporary entry during the other writes.
     pub(super) temporary_entries: usize,
-    /// Describes how the final ACLs open existing nodes, or lock the command out of them.
+    /// Describes how the final ACLs change who may use existing nodes, including the command.
     pub(super) risks: Vec<String>,
     /// Set if an ACL from the source gives `ADMIN` on a new node only to other clients.
     pub(super) lockout_of_new_nodes: Option<String>,
@@ -66,7 +66,11 @@ impl WritePlan<'_> {
         let (updates, grants) = self.checked_acl_updates(parents, denied)?;
 
         let final_acls = updates.iter().map(|update| (&*update.final_request.path, &*update.final_request.acl));
-        let risks = [self.risk_of_opening(&updates), self.risk_of_lockout(&grants, final_acls)];
+        let risks = [
+            self.risk_of_replacing_acls(&updates)?,
+            self.risk_of_opening(&updates),
+            self.risk_of_lockout(&grants, final_acls),
+        ];
         let mut schedule = AclSchedule {
             risks: risks.into_iter().flatten().collect(),
             lockout_of_new_nodes: self.risk_of_lockout(&grants, self.new_nodes_with_admin()),

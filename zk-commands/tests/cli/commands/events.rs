@@ -430,25 +430,19 @@ fn a_node_that_is_unreadable_for_a_time_causes_a_warning_and_then_a_resync() {
     let (_server, zk) = in_memory();
     zk.ok("create /a");
     let mut watch = zk.start("watch /a");
-    // `mirror --follow` keeps copying `/a` to `/b`, so it depends on events as `watch` does.
-    let mut mirror = zk.start("mirror /a /b --follow");
     watch.stderr_line();
-    mirror.stderr_line();
-    // Once both commands have seen this change, their initial permission check is over.
+    // Once the command has seen this change, its initial permission check is over.
     zk.ok("set /a x");
     watch.stdout_line();
-    zk.ok("wait /b --data x");
 
     zk.ok("--auth digest:bob:pw acl set /a auth::cdrwa");
 
-    // An ACL change causes no event. The commands notice it because they check the node again after
+    // An ACL change causes no event. The command notices it because it checks the node again after
     // 8 s without events.
     assert!(watch.stderr_line().contains(UNREADABLE));
-    assert!(mirror.stderr_line().contains(UNREADABLE));
     zk.ok("--auth digest:bob:pw set /a withheld");
     zk.run("--auth digest:bob:pw acl set --yes /a world:anyone:cdrwa").warns(&["/a is protected"]);
     assert_eq!(watch.stdout_line(), "Resync /a");
-    zk.ok("wait /b --data withheld");
 }
 
 #[test]

@@ -282,7 +282,7 @@ fn follow_stops_before_it_undoes_the_work_of_a_program_that_has_moved() {
     server.expire_sessions();
 
     assert_eq!(live_mirror.wait_for_exit().status.code(), Some(exit::CONFLICT));
-    zk.run(&line).fails(exit::CONFLICT, &["only the target has /a/order", "--delete"]);
+    zk.run(&line).fails(exit::CONFLICT, &["/a: another client has created, changed", "1 other node"]);
     assert_eq!([on_target.ok("get /a"), on_target.ok("get /a/order")], ["new", "paid"]);
 }
 
@@ -305,7 +305,7 @@ fn follow_compares_again_if_the_parent_of_a_change_is_missing_in_the_target() {
     zk.ok("create -p /a/parent/old");
     let mut live_mirror = zk.start("mirror /a /b --follow");
     live_mirror.wait_for_stderr("following");
-    zk.ok("rm -r /b/parent");
+    zk.ok("rm -r /b");
 
     zk.ok("create /a/parent/new");
 
@@ -314,21 +314,19 @@ fn follow_compares_again_if_the_parent_of_a_change_is_missing_in_the_target() {
 }
 
 #[test]
-#[ignore = "waits twice for 8 s; the nightly run has it"]
+#[ignore = "waits for a minute; the nightly run has it"]
 fn follow_copies_what_changed_while_the_source_was_unreadable() {
     const AS_BOB: &str = "--auth digest:bob:pw";
-    let (server, zk) = in_memory();
+    let (_server, zk) = in_memory();
     zk.ok("create /a old");
     let mut live_mirror = zk.start("mirror /a /b --no-acl --follow");
     live_mirror.wait_for_stderr("following");
     zk.ok(&format!("{AS_BOB} acl set /a auth::cdrwa"));
     zk.ok(&format!("{AS_BOB} set /a new"));
-    live_mirror.wait_for_stderr("lack the permission to read");
 
     zk.run(&format!("{AS_BOB} acl set --yes /a world:anyone:cdrwa")).warns(&["/a is protected"]);
 
-    live_mirror.wait_for_stderr("following");
-    assert_eq!(server.node("/b").unwrap().data.unwrap(), "new");
+    zk.ok("wait /b --data new --timeout 90s");
 }
 
 /// Starts a proxy that forwards reads of quota nodes only in groups of `group`. A client that waits

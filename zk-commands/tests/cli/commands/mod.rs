@@ -25,6 +25,7 @@ mod many_acls;
 mod mirroring;
 mod nodes;
 mod searching;
+mod standbys;
 mod transactions;
 mod trees;
 mod unkillable;

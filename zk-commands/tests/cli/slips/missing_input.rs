@@ -57,16 +57,17 @@ fn cp_refuses_a_new_copy_that_would_lack_children() {
 }
 
 #[test]
-fn rm_force_fails_for_a_missing_name_with_a_star_or_a_final_blank() {
+fn rm_force_warns_of_a_missing_name_with_a_star_and_fails_for_a_final_blank() {
     let (server, zk) = in_memory();
     zk.ok("create -p /app/db");
 
     for options in ["-f", "-rf", "-fn", "-rfn"] {
-        zk.run(&format!("rm {options} /app/* /*/db")).fails(exit::NO_NODE, &["* is not a wildcard"]);
+        zk.run(&format!("rm {options} /app/* /*/db")).warns(&["warning: /app/*", "* is not a wildcard"]);
         zk.run_words(&["rm", options, "/app/db "]).fails(exit::NO_NODE, &["final blank"]);
         zk.ok(&format!("rm {options} /app/gone"));
     }
 
+    zk.run("rm /app/*").fails(exit::NO_NODE, &["* is not a wildcard"]);
     assert!(server.get("/app/db").is_some());
     zk.ok("create /app/*");
     zk.ok("rm -f /app/*");

@@ -2,6 +2,7 @@
 //! tools. `zk` refuses some before they do damage, and warns of others.
 
 mod chroots;
+mod holders;
 mod lines;
 mod missing_input;
 mod open_nodes;

@@ -3,7 +3,7 @@
 use crate::prelude::*;
 
 const OPS: &str = "--auth digest:ops:secret";
-const REFUSAL: &str = "would be open to all clients, although /private is private";
+const REFUSAL: &str = "would be open to all clients, although /private is protected";
 
 fn run_with_default_acl(zk: &Zk, acl: &str, line: &str) -> Outcome {
     let mut command = zk.command(&line.split(' ').collect::<Vec<_>>());
@@ -12,11 +12,20 @@ fn run_with_default_acl(zk: &Zk, acl: &str, line: &str) -> Outcome {
 
 #[test]
 fn a_new_node_below_a_private_one_needs_an_acl() {
+    assert_new_nodes_need_an_acl("open-child", "auth::cdrwa");
+}
+
+#[test]
+fn a_new_node_below_a_read_only_one_needs_an_acl() {
+    assert_new_nodes_need_an_acl("read-only-parent", "auth::cdrwa,world:anyone:r");
+}
+
+fn assert_new_nodes_need_an_acl(name: &str, parent_acl: &str) {
     let folder = temp_folder("open-upload");
-    let export = temp_file("open-export", br#"[{"path":"/","data":"x"}]"#);
-    let operations = temp_file("open-operations", b"create /private/multi x");
-    on_each_server("open-child", |zk| {
-        zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
+    let export = temp_file(&format!("{name}-export"), br#"[{"path":"/","data":"x"}]"#);
+    let operations = temp_file(&format!("{name}-operations"), b"create /private/multi x");
+    on_each_server(name, |zk| {
+        zk.ok(&format!("{OPS} create /private --acl {parent_acl}"));
         zk.ok("create /source x");
         let children = || zk.ok(&format!("{OPS} ls /private"));
 
@@ -44,10 +53,10 @@ fn a_new_node_below_a_private_one_needs_an_acl() {
 }
 
 #[test]
-fn a_named_acl_or_a_readable_parent_lets_a_create_through() {
+fn a_named_acl_or_an_open_parent_lets_a_create_through() {
     let (_server, zk) = in_memory();
     zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
-    zk.ok(&format!("{OPS} create /public --acl auth::cdrwa,world:anyone:r"));
+    zk.ok(&format!("{OPS} create /public --acl auth::cdrwa,world:anyone:cdr"));
 
     for line in [
         "create /public/a x",
@@ -78,17 +87,19 @@ fn a_create_that_the_server_would_refuse_keeps_its_exit_code() {
 
 #[test]
 #[cfg(unix)]
-fn a_new_lock_below_a_private_node_needs_a_default_acl() {
-    let (_server, zk) = in_memory();
-    zk.ok(&format!("{OPS} create /private --acl auth::cdrwa"));
+fn a_new_lock_below_a_protected_node_needs_a_default_acl() {
+    for public in ["", ",world:anyone:r", ",world:anyone:cr", ",world:anyone:dr"] {
+        let (_server, zk) = in_memory();
+        zk.ok(&format!("{OPS} create /private --acl auth::cdrwa{public}"));
 
-    for command in ["lock", "elect"] {
-        let line = format!("{OPS} {command} /private/{command} -- echo ran");
-        zk.run(&line).fails(exit::USAGE, &[REFUSAL]);
-        assert_eq!(run_with_default_acl(&zk, "auth::cdrwa", &line).stdout_text(), "ran\n");
+        for command in ["lock", "elect"] {
+            let line = format!("{OPS} {command} /private/{command} -- echo ran");
+            zk.run(&line).fails(exit::USAGE, &[REFUSAL]);
+            assert_eq!(run_with_default_acl(&zk, "auth::cdrwa", &line).stdout_text(), "ran\n");
+        }
+        // This lock creates no open parent for its contenders.
+        zk.ok(&format!("{OPS} lock /private -- true"));
     }
-    // No other client can delete a contender of this lock.
-    zk.ok(&format!("{OPS} lock /private -- true"));
 }
 
 #[test]

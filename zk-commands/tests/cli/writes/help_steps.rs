@@ -47,7 +47,7 @@ fn a_move_stops_if_another_program_uses_the_target() {
 fn the_help_of_follow_warns_of_writes_to_the_target() {
     let help = Vec::from_iter(Zk::without_server().ok("mirror -h").split_whitespace()).join(" ");
 
-    assert!(help.contains("Stop it before a program writes to TO"), "{help}");
+    assert!(help.contains("It stops once a program has written to TO"), "{help}");
 }
 
 #[test]

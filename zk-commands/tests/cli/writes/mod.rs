@@ -16,6 +16,7 @@ mod keeper_names;
 #[cfg(unix)]
 mod migration;
 mod moving;
+mod overwriting;
 #[cfg(unix)]
 mod random;
 mod root_imports;
