@@ -96,6 +96,27 @@ fn sequential_creates_continue_after_a_mirror_with_the_number_of_the_source() {
 
 #[test]
 #[ignore = "needs a real Keeper"]
+fn a_following_mirror_restarts_until_another_client_has_written_to_its_target() {
+    let zk = Zk(keeper::shared().address());
+    let line = "mirror /standby/a /standby/b --follow";
+    for data in ["v1", "v2"] {
+        zk.ok(&format!("set --create -p /standby/a/config {data}"));
+        let mut mirror = zk.command(line).spawn().unwrap();
+        let mut notes = BufReader::new(mirror.stderr.take().unwrap()).lines();
+        assert!(notes.any(|note| note.unwrap().contains("following")));
+        mirror.kill().unwrap();
+        mirror.wait().unwrap();
+        assert_eq!(zk.ok("get /standby/b/config"), data);
+    }
+
+    zk.ok("set /standby/b/config v3");
+
+    assert_eq!(zk.run(line, "").status.code(), Some(4));
+    assert_eq!(zk.ok("get /standby/b/config"), "v3");
+}
+
+#[test]
+#[ignore = "needs a real Keeper"]
 fn a_name_that_only_keeper_accepts_is_reported_and_the_rest_is_processed() {
     let zk = Zk(keeper::shared().address());
     zk.ok("create -p /odd/zz-last");

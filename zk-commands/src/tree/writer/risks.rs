@@ -34,7 +34,7 @@ impl WritePlan<'_> {
             }
         }
         let remedy = if self.write_options.is_upload { "leave out --acl" } else { "add --no-acl" };
-        Ok(replaced.describe(&format!("the node is protected, and would get another ACL (to keep its own, {remedy})")))
+        Ok(replaced.describe(&format!("the node is protected, and would get another ACL, unless you {remedy}")))
     }
 
     /// Describes the risk if a node that looks like a recipe's container gets data. Servers do not
@@ -57,8 +57,8 @@ impl WritePlan<'_> {
             }
         }
         Ok(containers.describe(
-            "no client may write this node, as with the container of a lock, which the server would delete with the \
-             new data (stop its programs, and delete it first)",
+            "no client may write this node, so it may be the container of a lock: unless you stop its programs and \
+             delete it first, the server may delete it with the new data",
         ))
     }
 

@@ -41,7 +41,7 @@ fn start_on_terminal(zk: &Zk, line: &str) -> Running {
 fn assert_lock_loss_ends_worker(zk: &Zk, mut running: Running) {
     let (worker, node) = read_worker_pid_and_lock_node(&mut running);
 
-    zk.ok(&format!("rm {node}"));
+    zk.ok(&format!("rm --yes {node}"));
 
     assert_eq!(running.child.wait().unwrap().code(), Some(exit::LOCK_LOST));
     assert!(!is_running(&worker));
@@ -87,7 +87,7 @@ fn a_worker_may_use_the_grace_period_after_its_parent_has_ended() {
         zk.start(&format!("--session-timeout 20s lock /a --grace 4s -- sh {}", temp_file("polite", worker.as_bytes())));
     let (_, node) = read_worker_pid_and_lock_node(&mut running);
 
-    zk.ok(&format!("rm {node}"));
+    zk.ok(&format!("rm --yes {node}"));
 
     assert_eq!(running.stdout_line(), "saved");
     assert_eq!(running.wait_for_exit().status.code(), Some(exit::LOCK_LOST));
@@ -269,7 +269,7 @@ fn the_procfs_of_another_pid_namespace_is_not_used() {
         let mut running = Running::of(command);
         let (_, node) = read_worker_pid_and_lock_node(&mut running);
 
-        zk.ok(&format!("rm {node}"));
+        zk.ok(&format!("rm --yes {node}"));
 
         assert_eq!(std::io::read_to_string(running.stdout.take().unwrap()).unwrap(), "");
         assert_eq!(running.child.wait().unwrap().code(), Some(code));
@@ -347,7 +347,7 @@ fn zk_fails_if_it_cannot_list_the_workers() {
     let mut running = Running::of(terminal_command(&line));
     let (worker, node) = read_worker_pid_and_lock_node(&mut running);
 
-    zk.ok(&format!("rm {node}"));
+    zk.ok(&format!("rm --yes {node}"));
 
     assert_eq!(running.child.wait().unwrap().code(), Some(exit::ZK_FAILED));
     send_signal(worker, "KILL");

@@ -223,7 +223,7 @@ fn a_protected_tree_stays_protected_after_download_and_upload() {
         // A new node gets the ACL of its nearest existing ancestor within the upload's target.
         assert_eq!(zk.ok(&format!("{bob} acl get /conf/keys/new")), zk.ok(&format!("{bob} acl get /conf")));
         // Here `/conf` is above the target, so the new nodes would be open.
-        zk.run(&format!("{bob} upload {} /conf/other", target.display())).fails(exit::USAGE, &["/conf is private"]);
+        zk.run(&format!("{bob} upload {} /conf/other", target.display())).fails(exit::USAGE, &["/conf is protected"]);
     });
 }
 

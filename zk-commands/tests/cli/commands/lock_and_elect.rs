@@ -122,7 +122,7 @@ fn a_command_is_ended_when_its_node_is_deleted() {
             let mut running = start_script(zk, line, script);
             let node = running.stdout_line();
 
-            zk.ok(&format!("rm {node}"));
+            zk.ok(&format!("rm --yes {node}"));
 
             let Ended { code, stdout, stderr } = wait_with_output(running);
             assert_eq!(code, Some(exit::LOCK_LOST), "{stderr}");
@@ -209,7 +209,7 @@ fn on_loss_warn_lets_the_command_continue() {
     let mut running = start_script(&zk, "lock /locks/a --on-loss warn", WAITS_FOR_STDIN);
     let node = running.stdout_line();
 
-    zk.ok(&format!("rm {node}"));
+    zk.ok(&format!("rm --yes {node}"));
 
     assert!(running.stderr_line().ends_with("another client has deleted its node; the command continues"));
     running.close_stdin();
@@ -429,7 +429,7 @@ fn an_elected_command_runs_in_each_term_until_it_fails() {
     // The script exits with 9 after each lost term. That does not count as a failure, because `zk`
     // has told it to end.
     let first = running.stdout_line();
-    zk.ok(&format!("rm {first}"));
+    zk.ok(&format!("rm --yes {first}"));
     assert_eq!(running.stdout_line(), "signalled");
     let second = running.stdout_line();
     server.expire_sessions();

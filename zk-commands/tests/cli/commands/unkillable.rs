@@ -68,7 +68,7 @@ fn zk_fails_if_it_may_not_signal_the_command() {
     let (_server, zk) = in_memory();
     let Some(mut job) = Job::start(&zk, "job-forbidden", "lock", "exec WORKER") else { return };
 
-    zk.ok(&format!("rm {}", job.node));
+    zk.ok(&format!("rm --yes {}", job.node));
 
     assert_eq!(job.exit_code(), Some(exit::ZK_FAILED));
     job.running.wait_for_stderr("cannot be killed, and run on");

@@ -81,7 +81,7 @@ fn reading_commands_print_the_same() {
 
 #[test]
 fn copies_and_moves_are_complete() {
-    for line in ["cp -r /a /c", "cp -r --overwrite /a /b", "mirror --delete /a /b", "mv /b /c"] {
+    for line in ["cp -r /a /c", "cp -r --overwrite --yes /a /b", "mirror --delete --yes /a /b", "mv /b /c"] {
         assert_same_effect(twice, line, "");
     }
 }
@@ -90,7 +90,7 @@ fn copies_and_moves_are_complete() {
 fn an_import_overwrites_all_nodes() {
     let (_server, zk) = server_with_trees();
 
-    assert_same_effect(twice, "import --overwrite /b", zk.run("export --acl --counters /a").stdout_text());
+    assert_same_effect(twice, "import --overwrite --yes /b", zk.run("export --acl --counters /a").stdout_text());
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_resent_move_detects_a_change_after_its_first_attempt() {
 fn a_standby_gets_changes_deletions_and_counters() {
     let (server, zk) = server_with_trees();
     let throttle = Throttle::start(&server, twice);
-    let mut mirror = throttle.zk.start("mirror /a /b --delete --follow");
+    let mut mirror = throttle.zk.start("mirror /a /b --delete --follow --yes");
     mirror.wait_for_stderr("following");
 
     // The mirror never sees the queue's item, so only the counter shows that it existed.

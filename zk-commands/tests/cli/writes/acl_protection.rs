@@ -93,7 +93,7 @@ fn an_interrupted_import_leaves_extra_access_only_for_the_importer() {
     // Eve's temporary entry is left, so she can still delete the node.
     assert_eq!(acl_of(&server, "/t/a"), [full_access_for("bob"), full_access_for("eve")]);
     zk.ok(&format!("{AUTH_AS_EVE} rm -r /t/a"));
-    zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /t"), export).ok();
+    zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite --yes /t"), export).warns(&["another ACL"]);
     for path in ["/t", "/t/a", "/t/a/b"] {
         assert_eq!(acl_of(&server, path), [full_access_for("bob")], "{path}");
     }

@@ -35,7 +35,10 @@ fn an_import_guesses_counters_from_sequence_numbers_but_not_from_hashes_or_times
 
     let stderr = stderr_of_success(zk.run_with_stdin("import /u", zk.ok("export --no-counters /t")));
 
-    assert!(stderr.contains("times or hashes") && stderr.lines().count() == 1, "{stderr}");
+    assert!(
+        stderr.contains("12047 steps") && stderr.contains("times or hashes") && stderr.lines().count() == 2,
+        "{stderr}"
+    );
     for Case { parent, next, .. } in cases {
         assert_eq!(zk.ok(&format!("create --sequential /u/{parent}/")), format!("/u/{parent}/{next:010}\n"));
     }
@@ -266,7 +269,7 @@ fn import_warns_early_if_a_second_run_needs_other_credentials() {
         let rerun_by_eve = zk.run_with_stdin(&format!("import --yes /t {AUTH_AS_EVE} --overwrite"), export.as_str());
         assert_ne!(rerun_by_eve.code, Some(0), "{export}");
         stderr_of_success(zk.run_with_stdin(&format!("import /t {AUTH_AS_BOB} --overwrite"), export));
-        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create --sequential /t/log/")), "/t/log/0000000020\n");
+        assert_eq!(zk.ok(&format!("{AUTH_AS_BOB} create --sequential /t/log/ --acl {OPEN}")), "/t/log/0000000020\n");
     }
 }
 

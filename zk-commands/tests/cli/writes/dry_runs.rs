@@ -117,7 +117,13 @@ fn a_dry_upload_compares_auth_entries_by_the_ids_that_they_stand_for() {
         fs::write(folder.join("a"), "1").unwrap();
         let upload = |options: &str| zk.ok(&format!("upload {options} {} /t", folder.display()));
         upload(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} --acl auth::cdrwa"));
-        let changes = |options: &str| upload(&format!("--overwrite --dry-run {options}")).lines().count();
+        let changes = |options: &str| {
+            let outcome = zk.run(&format!("upload --overwrite --dry-run {options} {} /t", folder.display()));
+            let count = outcome.stdout_text().lines().count();
+            // Another ACL for a protected node needs confirmation.
+            assert_eq!(outcome.code, Some(if count == 0 { 0 } else { exit::USAGE }), "{outcome}");
+            count
+        };
 
         assert_eq!(changes(&format!("{AUTH_AS_BOB} {AUTH_AS_EVE} --acl auth::cdrwa")), 0);
         assert_eq!(changes(&format!("{AUTH_AS_EVE} {AUTH_AS_BOB} --acl auth::cdrwa")), 0);

@@ -111,7 +111,7 @@ fn more_than_ten_thousand_counter_steps_are_announced() {
     zk.run_with_stdin("import --dry-run /a", file(10_001)).exits_with(0, "+ /a\n~ /a counter 0 -> 10001\n", NOTE);
     zk.run_with_stdin("import /a", file(10_001)).warns(NOTE);
 
-    zk.run("mirror --dry-run /a /b").exits_with(0, "+ / \"\"\n~ / counter 0 -> 10001\n", NOTE);
+    zk.run("mirror --dry-run /a /b").exits_with(0, "+ / null\n~ / counter 0 -> 10001\n", NOTE);
     zk.run("cp -r /a /b").warns(NOTE);
     zk.run("mv /b /c").warns(NOTE);
     zk.ok("cp -r --no-counters /a /d");

@@ -66,7 +66,8 @@ fn a_copy_into_a_node_above_the_source_never_replaces_the_source() {
 #[test]
 fn mirror_follow_does_not_copy_changes_of_system_nodes() {
     let [(_old, on_old), (new, on_new)] = [server_with_super_user_and_quotas(), server_with_super_user_and_quotas()];
-    let before = new.dump("/zookeeper");
+    let system_nodes = || ["/zookeeper/config", "/zookeeper/quota"].map(|path| new.dump(path));
+    let before = system_nodes();
     let mut live_mirror = on_old
         .start(&format!("{AUTH_AS_SUPER} mirror / / --no-preserve-root --other {} --follow", new.connect_string()));
     live_mirror.wait_for_stderr("following");
@@ -77,7 +78,8 @@ fn mirror_follow_does_not_copy_changes_of_system_nodes() {
     on_old.ok("create /mark");
     on_new.ok("wait /mark --timeout 30s");
 
-    assert_eq!(new.dump("/zookeeper"), before);
+    assert_eq!(system_nodes(), before);
+    assert_eq!(on_new.ok("ls /zookeeper"), "config\nmirror-%2F\nquota\n");
     live_mirror.signal("INT");
     assert!(live_mirror.wait_for_exit().stderr.contains("zk: 1 nodes created, 0 changed, 0 deleted\n"));
 }
