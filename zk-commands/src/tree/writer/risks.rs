@@ -84,8 +84,8 @@ impl WritePlan<'_> {
     }
 }
 
-/// Returns whether a node that has the ACL `stored` is known to keep its entries when it gets `new`.
-/// `own` is the result of [`WritePlan::ids_for_auth`].
+/// Returns whether a node that has the ACL `stored` is known to keep its entries when it gets
+/// `new`. `own` is the result of [`WritePlan::ids_for_auth`].
 pub(super) fn is_stored_as(new: &[Acl], stored: &[Acl], own: Option<&[Acl]>) -> bool {
     // The order of the entries has no effect.
     let entries = |acl: &[Acl]| BTreeSet::from_iter(acl.iter().map(Acl::to_string));

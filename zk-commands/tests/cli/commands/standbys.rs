@@ -117,6 +117,22 @@ fn a_mirror_of_a_whole_ensemble_stops_after_the_last_step_of_a_move() {
     }
 }
 
+#[test]
+fn a_deletion_that_an_ephemeral_child_has_delayed_is_made_by_a_later_pass() {
+    let [(source, zk), (target, on_target)] = [in_memory(), in_memory()];
+    zk.ok("create -p /a/members");
+    let mut mirror = follow(&zk, &format!("mirror /a /b --follow --other {}", on_target.servers()));
+    let _member = on_target.hold_ephemeral("/b/members/1");
+    zk.ok("rm /a/members");
+    mirror.wait_for_stderr("following");
+    on_target.ok("rm --yes /b/members/1");
+
+    source.expire_sessions();
+
+    mirror.wait_for_stderr("following");
+    assert!(target.get("/b/members").is_none());
+}
+
 /// Starts a proxy that forwards no request after the one that has made `is_done` true.
 fn proxy_that_freezes(server: &TestServer, is_done: impl Fn() -> bool + Send + Sync + 'static) -> Proxy {
     Proxy::start_with(server.address(), move |mut client, mut server| {

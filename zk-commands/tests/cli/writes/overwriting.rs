@@ -1,5 +1,5 @@
-//! What a copy onto existing nodes must confirm or announce: other ACLs for protected nodes, data for
-//! containers, and many counter steps.
+//! What a copy onto existing nodes must confirm or announce: other ACLs for protected nodes, data
+//! for containers, and many counter steps.
 
 use zk_blocking::recipes::Lock;
 

@@ -167,8 +167,8 @@ impl<'a> Checkpoint<'a> {
         self.store_record()
     }
 
-    /// For a mirror without `--follow`, which has just made the trees equal: lets a later `--follow`
-    /// continue from here. Creates no checkpoint.
+    /// For a mirror without `--follow`, which has just made the trees equal: lets a later
+    /// `--follow` continue from here. Creates no checkpoint.
     pub(super) fn reset_if_exists(trees: &MirroredTrees<'a>, start: PassStart) -> Result<(), Failure> {
         let reset = || {
             let mut checkpoint = Self::load(trees)?;
@@ -182,8 +182,8 @@ impl<'a> Checkpoint<'a> {
         reset().or_else(|failure: Failure| if failure.is(Exit::NoAuth) { Ok(()) } else { Err(failure) })
     }
 
-    /// Executes `plan`, with an entry in the journal for each write. The pass must have accepted the
-    /// target, unless the journal was empty.
+    /// Executes `plan`, with an entry in the journal for each write. The pass must have accepted
+    /// the target, unless the journal was empty.
     pub(super) fn write(&mut self, plan: &CheckedPlan<'_>, totals: &SharedCounts) -> Result<(), Failure> {
         let stored = self.added.len();
         self.added.extend(plan.data_writes().map(|write| entry(write.server_path, write.version, write.data_length)));
