@@ -26,6 +26,7 @@ mod mirroring;
 mod nodes;
 mod remaining_processes;
 mod searching;
+mod standbys;
 mod transactions;
 mod trees;
 mod unkillable;
