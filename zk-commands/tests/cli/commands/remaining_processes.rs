@@ -91,7 +91,7 @@ fn a_loss_ends_the_wait_for_a_worker() {
     let (mut running, worker, node) = start_and_let_exit(&zk, "lost", "lock /a", "(setsid WORKER &)");
     running.wait_for_stderr("keeping the lock");
 
-    zk.ok(&format!("rm {node}"));
+    zk.ok(&format!("rm --yes {node}"));
 
     assert_eq!(exit_code(&mut running), Some(exit::LOCK_LOST));
     assert!(!is_running(&worker));
@@ -203,7 +203,7 @@ fn further_signals_keep_the_lock_and_a_loss_limits_a_stop() {
         running.signal("TERM");
         zk.run("lock /a --wait 500ms -- true").fails(exit::TIMED_OUT, &[]);
         assert!(is_running(&worker) && server.get(&node).is_some(), "{wrapper}");
-        zk.ok(&format!("rm {node}"));
+        zk.ok(&format!("rm --yes {node}"));
 
         assert_eq!(exit_code(&mut running), Some(exit::LOCK_LOST));
         assert!(!is_running(&worker), "{wrapper}");

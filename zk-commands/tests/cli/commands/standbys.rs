@@ -1,13 +1,17 @@
 //! `mirror --follow` over time: it follows ACLs, survives a kill, and undoes no work of programs
 //! that have moved to its target.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{
+    LazyLock,
+    atomic::{AtomicBool, Ordering},
+};
 
 use zk_testing::ensemble::{Proxy, read_frame};
 
 use crate::prelude::*;
 
-const OPS: &str = "--auth digest:ops:pw";
+/// The option with the operator's credentials. `--follow` refuses `--auth`.
+static OPS: LazyLock<String> = LazyLock::new(|| format!("--auth-file {}", temp_file("standby-auth", b"digest:ops:pw")));
 const STOPPED: &str = "another client has created, changed or deleted this node";
 const CHECKPOINT: &str = "/zookeeper/mirror-%2Fb";
 
@@ -196,16 +200,17 @@ fn a_deleted_target_or_checkpoint_starts_a_new_copy() {
 
 #[test]
 fn a_checkpoint_below_a_protected_node_is_protected_or_created_by_its_owner() {
+    let ops = OPS.as_str();
     let (server, zk) = in_memory();
     zk.ok("create /a");
-    zk.ok(&format!("{OPS} acl set /zookeeper auth::cdrwa,world:anyone:r"));
+    zk.ok(&format!("{ops} acl set /zookeeper auth::cdrwa,world:anyone:r"));
 
     zk.run("mirror /a /b --follow").fails(exit::NO_AUTH, &[CHECKPOINT, "create the node"]);
     assert!(server.get("/b").is_none());
 
-    zk.ok(&format!("{OPS} create {CHECKPOINT} --acl world:anyone:cdrw"));
+    zk.ok(&format!("{ops} create {CHECKPOINT} --acl world:anyone:cdrw"));
     drop(follow(&zk, "mirror /a /b --follow"));
-    drop(follow(&zk, &format!("{OPS} mirror /a /c --follow")));
+    drop(follow(&zk, &format!("{ops} mirror /a /c --follow")));
     zk.run("set /zookeeper/mirror-%2Fc x").fails(exit::NO_AUTH, &[]);
     // A single run needs no checkpoint.
     zk.run("mirror /a /c").warns(&[]);
@@ -213,17 +218,18 @@ fn a_checkpoint_below_a_protected_node_is_protected_or_created_by_its_owner() {
 
 #[test]
 fn restarts_and_later_passes_copy_acls_without_confirmation() {
+    let ops = OPS.as_str();
     let (server, zk) = in_memory();
-    zk.ok(&format!("{OPS} create /a --acl auth::cdrwa"));
-    let line = format!("{OPS} mirror /a /b --follow --delete");
+    zk.ok(&format!("{ops} create /a --acl auth::cdrwa"));
+    let line = format!("{ops} mirror /a /b --follow --delete");
     let acl = |path| server.node(path).unwrap().acl;
     drop(follow(&zk, &line));
 
-    zk.run(&format!("{OPS} acl add --yes /a world:anyone:r")).warns(&[]);
+    zk.run(&format!("{ops} acl add --yes /a world:anyone:r")).warns(&[]);
     let mut mirror = follow(&zk, &line);
     assert_eq!(acl("/b"), acl("/a"));
 
-    zk.ok(&format!("{OPS} acl add /a ip:10.0.0.1:w"));
+    zk.ok(&format!("{ops} acl add /a ip:10.0.0.1:w"));
     server.expire_sessions();
     mirror.wait_for_stderr("following");
     assert_eq!(acl("/b"), acl("/a"));
@@ -231,14 +237,15 @@ fn restarts_and_later_passes_copy_acls_without_confirmation() {
 
 #[test]
 fn another_source_or_a_first_copy_of_acls_needs_confirmation() {
+    let ops = OPS.as_str();
     let (_server, zk) = in_memory();
     for (path, reader) in [("/a", 1), ("/b", 2), ("/c", 3)] {
-        zk.ok(&format!("{OPS} create {path} --acl auth::cdrwa,ip:10.0.0.{reader}:r"));
+        zk.ok(&format!("{ops} create {path} --acl auth::cdrwa,ip:10.0.0.{reader}:r"));
     }
-    drop(follow(&zk, &format!("{OPS} mirror /a /b --follow --no-acl")));
+    drop(follow(&zk, &format!("{ops} mirror /a /b --follow --no-acl")));
 
     for source in ["/a", "/c"] {
-        let line = format!("{OPS} mirror {source} /b --follow");
+        let line = format!("{ops} mirror {source} /b --follow");
         zk.run(&line).fails(exit::USAGE, &["/b: the node is protected", "--no-acl", "--yes"]);
         drop(follow(&zk, &format!("{line} --yes")));
     }
@@ -247,14 +254,15 @@ fn another_source_or_a_first_copy_of_acls_needs_confirmation() {
 #[test]
 #[ignore = "waits for a minute; the nightly run has it"]
 fn a_comparison_each_minute_finds_what_causes_no_event() {
+    let ops = OPS.as_str();
     let (server, zk) = in_memory();
     let [mut acls, unreadable, forgotten] = ["acls", "unreadable", "forgotten"].map(|tree| {
         zk.ok(&format!("create -p /{tree}/a/key old"));
-        let credentials = if tree == "acls" { OPS } else { "" };
+        let credentials = if tree == "acls" { ops } else { "" };
         follow(&zk, &format!("{credentials} mirror /{tree}/a /{tree}/b --follow"))
     });
-    zk.ok(&format!("{OPS} acl set /acls/a/key auth::cdrwa"));
-    zk.ok(&format!("{OPS} acl set /unreadable/a/key auth::cdrwa"));
+    zk.ok(&format!("{ops} acl set /acls/a/key auth::cdrwa"));
+    zk.ok(&format!("{ops} acl set /unreadable/a/key auth::cdrwa"));
     zk.ok("set /forgotten/b/key new");
 
     // Events do not postpone the comparison.
