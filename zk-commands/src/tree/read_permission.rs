@@ -4,18 +4,16 @@
 //! events of nodes on which the client lacks `READ` (CVE-2024-23944). So `zk watch /secret` without
 //! credentials would print nothing, and the user would think that the node never changes.
 //!
-//! [`ReadPermission`] tests whether the node is readable when the watch is set. The ACL can change
-//! later, and no event reports that. So the test is repeated whenever the watch has been silent for
-//! [`RECHECK_INTERVAL`].
+//! [`ReadPermission`] tests whether the node is readable now. The ACL can change later, and no
+//! event reports that, so `watch` repeats the test.
 
 use std::time::Duration;
 
 use zk_proto::{
     acl::Perms,
-    client::{Client, Error, ErrorKind, Watcher},
+    client::{Client, Error, ErrorKind},
     code::ErrorCode,
     record::Stat,
-    session::{State, WatchedEvent},
 };
 
 use super::{
@@ -29,20 +27,9 @@ use crate::{
     session::Session,
 };
 
-/// How long a watch may be silent before its node is checked again. A check takes one request, or
-/// two if it has to read the data.
-const RECHECK_INTERVAL: Duration = Duration::from_secs(8);
 /// The descendants of a watched node are checked only if there are at most this many. Each check
 /// takes a request, and no events are handled meanwhile.
 const MAX_CHECKED_DESCENDANTS: usize = 1000;
-
-/// The result of [`ReadPermission::next_event`].
-pub(crate) enum WatchUpdate {
-    /// What [`Watcher::recv`] has returned.
-    FromWatcher(Result<WatchedEvent, Error>),
-    /// The node was unreadable, and is readable now. The server may have withheld events meanwhile.
-    BecameReadable,
-}
 
 /// Tracks whether the session may read a watched node.
 pub(crate) struct ReadPermission<'a> {
@@ -112,31 +99,6 @@ impl<'a> ReadPermission<'a> {
         let request = self.client.get_all_children_number(self.path).timeout(self.request_timeout);
         let Ok(count) = interrupt::wait(request)? else { return Ok(false) };
         Ok(usize::try_from(count).is_ok_and(|count| count <= MAX_CHECKED_DESCENDANTS))
-    }
-
-    /// Waits for the watcher's next event. Checks the node after each [`RECHECK_INTERVAL`] without
-    /// an event, and returns early if the node has become readable.
-    pub(crate) fn next_event(&mut self, watcher: &mut Watcher) -> Result<WatchUpdate, Failure> {
-        loop {
-            let item = interrupt::wait(self.client.timeout(RECHECK_INTERVAL, watcher.recv()))?;
-            match item.as_ref().map_err(Error::kind) {
-                Err(ErrorKind::TimedOut { .. }) if self.is_connected() => {
-                    let was_denied = self.is_denied;
-                    self.check()?;
-                    if was_denied && !self.is_denied {
-                        return Ok(WatchUpdate::BecameReadable);
-                    }
-                }
-                Err(ErrorKind::TimedOut { .. }) => {}
-                // The client has ended. The watcher's next item tells why.
-                Err(ErrorKind::Ended { .. }) => return interrupt::wait(watcher.recv()).map(WatchUpdate::FromWatcher),
-                Ok(_) | Err(_) => return Ok(WatchUpdate::FromWatcher(item)),
-            }
-        }
-    }
-
-    fn is_connected(&self) -> bool {
-        matches!(self.client.state(), State::Connected { .. })
     }
 
     /// Fails with `NoAuth` if the session lacks `READ` on the node.

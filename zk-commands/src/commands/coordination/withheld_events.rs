@@ -18,10 +18,7 @@ use crate::{
     failure::{Exit, Failure},
     interrupt,
     session::Session,
-    tree::{
-        read_permission::{ReadPermission, WatchUpdate},
-        walk::is_same_node_and_acl,
-    },
+    tree::{read_permission::ReadPermission, walk::is_same_node_and_acl},
 };
 
 /// How long a watch may be silent before its node is checked.
@@ -40,6 +37,14 @@ enum Node {
     Created,
     Readable(Stat),
     Unreadable,
+}
+
+/// The result of [`WithheldEvents::next_event`].
+pub(super) enum WatchUpdate {
+    /// What [`Watcher::recv`] has returned.
+    FromWatcher(Result<WatchedEvent, Error>),
+    /// The node may have been unreadable, so the server may have withheld events.
+    Gap,
 }
 
 pub(super) struct WithheldEvents<'a> {
@@ -104,7 +109,7 @@ impl<'a> WithheldEvents<'a> {
             let has_gap = self.has_gap_before(node);
             self.node = node;
             if has_gap {
-                return Ok(WatchUpdate::BecameReadable);
+                return Ok(WatchUpdate::Gap);
             }
         };
         if let Ok(event) = &item {
