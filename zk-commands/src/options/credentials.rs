@@ -68,12 +68,6 @@ pub(super) fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>,
     Ok(all)
 }
 
-/// Returns whether another process would find the same credentials under this name.
-pub(super) fn can_be_read_by_child(path: &Path) -> bool {
-    let is_descriptor = ["-", "/dev/stdin", "/dev/fd", "/proc/self"].iter().any(|name| path.starts_with(name));
-    path.is_file() && !is_descriptor
-}
-
 fn looks_like_credentials(path: &Path) -> bool {
     let name = path.as_os_str().as_encoded_bytes();
     name.split(|byte| b"\r\n".contains(byte)).any(|line| parse_auth(line).is_ok())

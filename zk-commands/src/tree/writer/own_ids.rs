@@ -123,20 +123,25 @@ fn tells_users_apart(acl: &[Acl]) -> bool {
     let mut perms_by_user = BTreeMap::new();
     for entry in acl {
         let Some(name) = auth_name(entry) else { continue };
-        let perms = perms_by_user.entry(user_of(name)).or_insert(Perms::NONE);
+        let perms = perms_by_user.entry(split_name(name).0).or_insert(Perms::NONE);
         *perms = *perms | entry.perms;
     }
     perms_by_user.values().zip(perms_by_user.values().skip(1)).any(|(one, next)| one != next)
 }
 
-/// Returns the name of an `auth` entry without its scheme and its password.
-fn user_of(name: &str) -> &str {
+/// Returns the user and the password in the name of an `auth` entry. The password may be empty.
+fn split_name(name: &str) -> (&str, &str) {
     let login = match name.split_once(':') {
-        Some(("sasl" | "x509", id)) => return id,
+        Some(("sasl" | "x509", id)) => return (id, ""),
         Some(("digest", login)) => login,
         _ => name,
     };
-    login.split_once(':').map_or(login, |(user, _)| user)
+    login.split_once(':').unwrap_or((login, ""))
+}
+
+/// Returns whether an entry has the form `auth:USER:PASSWORD:PERMISSIONS`.
+pub(crate) fn names_password(acl: &[Acl]) -> bool {
+    acl.iter().filter_map(auth_name).any(|name| !split_name(name).1.is_empty())
 }
 
 pub(super) fn has_auth_entry(acl: &[Acl]) -> bool {

@@ -30,6 +30,26 @@ fn a_command_that_can_run_without_end_refuses_a_secret_in_an_option() {
 }
 
 #[test]
+fn an_ephemeral_create_refuses_a_password_in_its_acl() {
+    let (server, zk) = in_memory();
+    let app = format!("--auth-file {}", temp_file("acl-password", b"digest:app:hunter2"));
+    for acl in ["auth:app:hunter2:cdrwa", "world:anyone:r,auth:digest:app:hunter2:cdrwa"] {
+        let outcome = zk.run(&format!("{app} create -e /a --acl {acl}"));
+
+        assert!(!outcome.stderr.contains("hunter2"), "{outcome}");
+        outcome.fails(exit::USAGE, &["process list", "auth::PERMISSIONS"]);
+    }
+    assert!(server.requests().is_empty());
+
+    zk.ok(&format!("{app} create /short --acl auth:app:hunter2:cdrwa"));
+    zk.run_with_stdin(&format!("{app} shell"), "create -e /typed --acl auth:app:hunter2:cdrwa")
+        .warns(&["/typed is there"]);
+    for (index, acl) in ["auth::cdrwa", "auth:app:cdrwa", "auth:digest:app:cdrwa"].into_iter().enumerate() {
+        zk.start(&format!("{app} create -e /{index} --acl {acl}")).wait_for_stderr("is there until");
+    }
+}
+
+#[test]
 fn a_variable_a_line_of_the_shell_and_a_short_command_may_have_a_secret() {
     let (_server, zk) = in_memory();
     zk.ok("--auth digest:app:pw create /a --acl auth::cdrwa");
@@ -60,6 +80,16 @@ fn zk_in_a_command_uses_the_auth_file_unless_it_has_credentials() {
     assert_eq!(users("echo 'lock /a -- zk whoami' | zk --auth-file auth shell"), ["bob", "eve"]);
     assert_eq!(users("zk --auth-file auth lock /a -- zk --auth digest:ann:pw whoami"), ["ann"]);
     assert_eq!(users("ZK_AUTH=digest:ann:pw zk --auth-file auth lock /a -- zk whoami"), ["ann"]);
+    // The password goes to no other servers than those that it was given for.
+    let (_other_server, other) = in_memory();
+    let [own, other] = [zk.servers(), other.servers()];
+    assert_eq!(
+        users(&format!("zk --auth-file auth -s {own},{other} lock /a -- zk -s {own}/app whoami")),
+        ["bob", "eve"]
+    );
+    for command in [format!("zk -s {other}"), format!("env ZK_SERVERS={other} zk"), format!("zk -s {own},{other}")] {
+        assert_eq!(users(&format!("zk --auth-file auth lock /a -- {command} whoami")), [""; 0]);
+    }
     for pipe in ["<(cat auth)", "/dev/stdin <auth"] {
         assert_eq!(users(&format!("zk --auth-file {pipe} lock /a -- zk whoami")), [""; 0]);
     }

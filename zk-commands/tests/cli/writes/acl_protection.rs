@@ -189,26 +189,25 @@ fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
     // Bob can still write, so the failed mirror has not replaced his hash with the mask.
     zk.ok(&format!("{AUTH_AS_BOB} set /new/secret t"));
 
-    // An anonymous export has masked hashes, so it warns. The import takes bob's real hash from the
+    // An anonymous export has masked hashes, so it fails. The import takes bob's real hash from the
     // target.
-    let masked = zk.run("export /old").stdout;
+    let masked = String::from_utf8(zk.run("export /old").stdout).unwrap() + "]";
     zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /new"), masked).ok();
     assert_eq!(acl_of(&server, "/new/secret"), acl_of(&server, "/old/secret"));
 }
 
 #[test]
-fn an_export_with_masked_hashes_restores_only_data_and_is_no_backup() {
+fn an_export_with_masked_hashes_is_no_backup_and_names_the_remedy() {
     on_each_server("masked-export", |zk| {
         zk.ok(&format!("create /old value --acl {},world:anyone:r", full_access_for("bob")));
 
         let export = zk.run("export /old");
 
-        assert!(export.code == Some(0) && export.stderr.contains("warning: /old: the server hides hashes"), "{export}");
-        zk.run_with_stdin("import /new", &*export.stdout).fails(exit::NO_AUTH, &["hides hashes", "--no-acl"]);
-        zk.run_with_stdin("import --no-acl /new", export.stdout).ok();
+        assert!(export.code == Some(exit::NO_AUTH) && export.stderr.contains("add --no-acl"), "{export}");
+        zk.run_with_stdin("import /new", &*export.stdout).fails(exit::NO_AUTH, &["hides hashes"]);
+        zk.run_with_stdin("import --no-acl /new", export.stdout).fails(exit::ERROR, &["export again with --no-acl"]);
+        zk.run_with_stdin("import --no-acl /new", zk.ok("export --no-acl /old")).ok();
         assert_eq!(zk.ok("get /new"), "value");
-        let backup = zk.run("export --acl /old");
-        assert!(backup.code == Some(exit::NO_AUTH) && !backup.stdout_text().ends_with("]\n"), "{backup}");
     });
 }
 
