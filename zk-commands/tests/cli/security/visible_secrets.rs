@@ -42,8 +42,8 @@ fn an_ephemeral_create_refuses_a_password_in_its_acl() {
     assert!(server.requests().is_empty());
 
     zk.ok(&format!("{app} create /short --acl auth:app:hunter2:cdrwa"));
-    zk.run_with_stdin(&format!("{app} shell"), "create -e /typed --acl auth:app:hunter2:cdrwa")
-        .warns(&["/typed is there"]);
+    let typed = zk.run_with_stdin(&format!("{app} shell"), "create -e /typed --acl auth:app:hunter2:cdrwa");
+    assert!(typed.code == Some(0) && typed.stdout_text() == "/typed\n", "{typed}");
     for (index, acl) in ["auth::cdrwa", "auth:app:cdrwa", "auth:digest:app:cdrwa"].into_iter().enumerate() {
         zk.start(&format!("{app} create -e /{index} --acl {acl}")).wait_for_stderr("is there until");
     }
