@@ -32,7 +32,7 @@ pub(super) fn sasl(given: &OsStr) -> Result<Sasl, Failure> {
 
 /// Reads credentials, one per line. Skips empty lines and comments. Refuses a final blank, and
 /// a `#` after a blank, because they may or may not belong to the password.
-fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
+pub(super) fn from_file(path: &Path, timeout: Duration) -> Result<Vec<AuthInfo>, Failure> {
     let file = Source::new(Some(path.to_path_buf()));
     let may_be_pipe = !path.is_file() && !file.is_terminal();
     let text = match read(&file, may_be_pipe.then_some(timeout)) {

@@ -24,7 +24,11 @@ mod many_acls;
 #[cfg(unix)]
 mod mirroring;
 mod nodes;
+mod remaining_processes;
 mod searching;
+mod standbys;
 mod transactions;
 mod trees;
 mod unkillable;
+#[cfg(unix)]
+mod withheld_events;

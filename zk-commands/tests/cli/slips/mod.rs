@@ -2,7 +2,9 @@
 //! tools. `zk` refuses some before they do damage, and warns of others.
 
 mod chroots;
+mod holders;
 mod lines;
+mod misread_values;
 mod missing_input;
 mod open_nodes;
 mod warnings;

@@ -93,7 +93,7 @@ fn an_interrupted_import_leaves_extra_access_only_for_the_importer() {
     // Eve's temporary entry is left, so she can still delete the node.
     assert_eq!(acl_of(&server, "/t/a"), [full_access_for("bob"), full_access_for("eve")]);
     zk.ok(&format!("{AUTH_AS_EVE} rm -r /t/a"));
-    zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite /t"), export).ok();
+    zk.run_with_stdin(&format!("{AUTH_AS_SUPER} import --overwrite --yes /t"), export).warns(&["another ACL"]);
     for path in ["/t", "/t/a", "/t/a/b"] {
         assert_eq!(acl_of(&server, path), [full_access_for("bob")], "{path}");
     }
@@ -197,6 +197,21 @@ fn an_acl_with_masked_hashes_is_neither_compared_nor_written() {
 }
 
 #[test]
+fn an_export_with_masked_hashes_is_no_backup_and_names_the_remedy() {
+    on_each_server("masked-export", |zk| {
+        zk.ok(&format!("create /old value --acl {},world:anyone:r", full_access_for("bob")));
+
+        let export = zk.run("export /old");
+
+        assert!(export.code == Some(exit::NO_AUTH) && export.stderr.contains("add --no-acl"), "{export}");
+        zk.run_with_stdin("import /new", &*export.stdout).fails(exit::NO_AUTH, &["hides hashes"]);
+        zk.run_with_stdin("import --no-acl /new", export.stdout).fails(exit::ERROR, &["export again with --no-acl"]);
+        zk.run_with_stdin("import --no-acl /new", zk.ok("export --no-acl /old")).ok();
+        assert_eq!(zk.ok("get /new"), "value");
+    });
+}
+
+#[test]
 fn an_import_interrupted_while_setting_final_acls_can_be_rerun() {
     let (server, zk) = server_with_super_user_and_quotas();
     let acl = [full_access_for("bob"), "world:anyone:r".into()];
@@ -253,7 +268,7 @@ fn import_refuses_open_nodes_below_a_protected_parent() {
         let outcome = zk.run_with_stdin(&format!("{AUTH_AS_BOB} import --overwrite /t"), export);
 
         // The export has an ACL for `/t`, but none for the children, which do not inherit it.
-        outcome.fails(exit::USAGE, &["/t/a: the new node would be open", "/t is private"]);
+        outcome.fails(exit::USAGE, &["/t/a: the new node would be open", "/t is protected"]);
         assert_eq!(server.dump("/"), before);
     }
 }
