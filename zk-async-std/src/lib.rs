@@ -97,7 +97,7 @@
 //! |---|---|
 //! | follow a value, or a map of values | [`SharedValue`](recipes::SharedValue), [`SharedMap`](recipes::SharedMap) |
 //! | follow a node, its children or a tree | [`NodeCache`](recipes::NodeCache), [`ChildrenCache`](recipes::ChildrenCache), [`TreeCache`](recipes::TreeCache) |
-//! | create or update a node | [`update`](recipes::update()) |
+//! | create or update a node | [`Client::upsert`], or [`update`](recipes::update()) if the new data depends on the old |
 //! | create a path, or delete a tree | [`ensure_path`](recipes::ensure_path), [`delete_recursive`](recipes::delete_recursive) |
 //! | count | [`AtomicNumber`](recipes::AtomicNumber) |
 //! | take turns | [`Lock`](recipes::Lock), [`RwLock`](recipes::RwLock), [`Semaphore`](recipes::Semaphore) |

@@ -4,18 +4,8 @@
 
 use std::{env, error::Error, time::Duration};
 
-use zk_tokio::Client;
-use zk_tokio::recipes::{Change, Effect, Update};
-
 /// Without a limit, a call waits through any outage.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-
-pub(crate) async fn store(client: &Client, path: &str, text: &str) -> Result<(), zk_tokio::Error> {
-    // After a lost reply, the client may write the same text again.
-    let update = Update::new(client, path)?.effect(Effect::AtLeastOnce);
-    update.run(|_old| Change::set(text.to_owned())).await?;
-    Ok(())
-}
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -24,6 +14,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [_, path, text] = &args[..] else { return Err("usage: create_or_update PATH TEXT".into()) };
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::builder(&servers)?.request_timeout(TIMEOUT).connect().await?;
-    let result = store(&client, path, text).await;
+    let result = client.upsert(path, text).await;
     Ok(result.and(client.close().await)?)
 }

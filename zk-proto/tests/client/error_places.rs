@@ -88,6 +88,7 @@ refused! { calls_name_their_operation_and_path |c|
     "addWatch" A, {} c.add_watch(A, AddWatchMode::Persistent);
     "getEphemerals" A, {} c.get_ephemerals(A);
     "getAllChildrenNumber" A, {} c.get_all_children_number(A);
+    "upsert" A, {} c.upsert(A, "");
     "ensure_path" A, {} ensure_path(c, A, None);
     "delete_recursive" A, {} delete_recursive(c, A);
 }

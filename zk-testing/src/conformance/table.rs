@@ -137,6 +137,7 @@ define_scenarios! {
         requests_made_while_disconnected_are_sent_in_order_after_a_reconnect needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
         a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt needs [ResumableSessions],
         idempotent_writes_succeed_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
+        an_upsert_succeeds_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp],
         a_protected_create_makes_one_node_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
         a_timeout_says_whether_the_request_was_sent needs [ResumableSessions],
         an_idle_session_outlives_its_timeout_many_times needs [DefaultServerAndTransport, StatInCreateReply],

@@ -171,7 +171,8 @@ methods! { |text|
 /// The `(type, function)` pairs that `methods!` does not list. A free function has an empty type.
 ///
 /// [`other_tasks`] covers those that are not marked as exempt.
-const OUTSIDE_METHODS_MACRO: [(&str, &str); 13] = [
+const OUTSIDE_METHODS_MACRO: &[(&str, &str)] = &[
+    ("Client", "upsert"),
     ("AcquireCall", "or_none"),
     ("ConfigReleases", "prune"),
     ("TreeWalk", "next"),
@@ -193,6 +194,7 @@ const OUTSIDE_METHODS_MACRO: [(&str, &str); 13] = [
 fn other_tasks() {
     spawn(async {
         let (client, path, paths) = any::<(Client, String, Vec<String>)>();
+        client.upsert(&path, &path).await;
         client.create(&path, &path).parents().await;
         client.create(&path, &path).protected().await;
         client.create(&path, &path).parents().protected().await;
@@ -255,7 +257,7 @@ fn no_public_future_is_left_out() {
         let is_in_macro = owner.starts_with('$');
         METHODS
             .iter()
-            .chain(&OUTSIDE_METHODS_MACRO)
+            .chain(OUTSIDE_METHODS_MACRO)
             .any(|&(listed_type, listed_name)| listed_name == name && (listed_type == owner || is_in_macro))
     };
     let missing: Vec<_> = public.iter().filter(|function| !is_covered(function)).collect();

@@ -51,4 +51,6 @@ mod unnamed_acls;
 #[cfg(feature = "json")]
 mod unreadable_writes;
 #[cfg(feature = "test-hooks")]
+mod upsert;
+#[cfg(feature = "test-hooks")]
 mod write_batcher;

@@ -477,6 +477,7 @@ recipes! {
         count.set(number + 1);
         mark_unconfirmed(batcher.write(Op::create(format!("/a{number}"), b"")).await)
     }));
+    upserts: Recipe::OneShot(|client| calls(client.clone(), async |client| mark_unconfirmed(client.upsert("/a/b", "text").await)));
     protected_create: Recipe::OneShot(|client| calls(client.clone(), create_protected_and_delete));
     trees: Recipe::OneShot(|client| calls(client.clone(), rebuild_and_walk_tree));
 }

@@ -167,6 +167,9 @@ fn nodes(table: &mut Table) {
         .burst("ensure_path", &[Shared(Linear)], async |target, name| {
             ensure_path(&target.client, &child_path(target, &name), None).await
         })
+        .burst("upsert", &[Shared(Linear), Separate(Linear)], async |target, text| {
+            target.client.upsert(&child_path(target, "new/node"), text).await
+        })
         .burst("delete_recursive", &[Shared(Linear), Separate(Linear)], async |target, _| {
             delete_recursive(&target.client, &target.path).await
         });

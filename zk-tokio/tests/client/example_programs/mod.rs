@@ -197,19 +197,6 @@ fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
 }
 
 #[test]
-fn a_stored_text_is_in_its_node_whether_or_not_that_existed() {
-    explore(async |cluster: Cluster| -> TestResult {
-        let client = cluster.connect().await?;
-
-        for text in ["created", "updated"] {
-            retry_on_fault(|| create_or_update::store(&client, "/search/motd", text)).await?;
-            assert_eq!(node_text(&cluster, "/search/motd").as_deref(), Some(text));
-        }
-        Ok(())
-    });
-}
-
-#[test]
 fn a_run_of_the_counter_counts_once() {
     explore(async |cluster: Cluster| -> TestResult {
         let counted = counter::count(&cluster.connect().await?).await;
