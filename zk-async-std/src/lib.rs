@@ -139,6 +139,7 @@
 //! | `json` | `recipes::Json`, a codec for the data of nodes |
 //! | `discovery` | `recipes::discovery`, service discovery that is compatible with Curator |
 //! | `tls-ring` | TLS: the module `tls`, and the builder's method `tls` |
+//! | `signal` | `stop_signal`, which waits for SIGTERM or Ctrl-C |
 //! | `settings` | client settings from TOML, the environment and the Java client's files |
 //! | `tracing` (default) | logs and spans |
 //!
@@ -270,6 +271,14 @@ pub fn builder_from_settings(settings: &settings::Settings) -> Result<Builder, s
 #[cfg(feature = "settings")]
 pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
     builder_from_settings(&settings::Settings::from_env()?)
+}
+
+#[doc = zk_proto::stop_signal_docs!()]
+#[cfg(feature = "signal")]
+#[doc(alias = "ctrl_c", alias = "SIGTERM", alias = "shutdown_signal")]
+pub fn stop_signal() -> std::io::Result<impl Future<Output = ()> + Send + Sync + Unpin> {
+    static SIGNAL: zk_proto::internal::StopSignal = zk_proto::internal::StopSignal::new(std::process::exit);
+    SIGNAL.listen()
 }
 
 /// Calls the `tracing` subscriber for all clients.

@@ -164,6 +164,7 @@
 //! | `json` | `recipes::Json`, a codec for the data of nodes |
 //! | `discovery` | `recipes::discovery`, service discovery that is compatible with Curator |
 //! | `tls-ring` | TLS: the module `tls`, and the builder's method `tls` |
+//! | `signal` | `stop_signal`, which waits for SIGTERM or Ctrl-C |
 //! | `settings` | client settings from TOML, the environment and the Java client's files |
 //! | `tracing` (default) | logs and spans |
 //!
@@ -243,6 +244,14 @@ pub fn connect(servers: &str) -> Result<Client, Error> {
 #[doc(alias = "ZooKeeperBuilder")]
 pub fn builder(servers: &str) -> Result<Builder, ConnectStringError> {
     Ok(zk_proto::client::Builder::new(servers)?.with_runtime(Blocking))
+}
+
+#[doc = zk_proto::stop_signal_docs!()]
+#[cfg(feature = "signal")]
+#[doc(alias = "ctrl_c", alias = "SIGTERM", alias = "shutdown_signal")]
+pub fn stop_signal() -> std::io::Result<impl Future<Output = ()> + Send + Sync + Unpin> {
+    static SIGNAL: zk_proto::internal::StopSignal = zk_proto::internal::StopSignal::new(std::process::exit);
+    SIGNAL.listen()
 }
 
 /// Returns a builder with this configuration; see [`builder`].

@@ -7,6 +7,8 @@ pub use crate::client::{
     driver::{ConnectorIo, Network, PumpDialer, StreamIo, drive_with_read_pause, first_chunk, standby},
     inspect::Inspection,
 };
+#[cfg(feature = "signal")]
+pub use crate::system::stop_signal::StopSignal;
 #[cfg(feature = "client")]
 pub use crate::system::{LogThread, sleep_time::SleepTime};
 #[cfg(feature = "std")]

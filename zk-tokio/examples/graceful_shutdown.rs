@@ -25,7 +25,7 @@ const GRACE: Duration = Duration::from_secs(10);
 /// A request, with a channel for its answer.
 type Request = (u32, oneshot::Sender<String>);
 
-/// Serves requests until `stop` completes, such as `tokio::signal::ctrl_c()`, and then shuts down
+/// Serves requests until `stop` completes, such as `zk_tokio::stop_signal()?`, and then shuts down
 /// gracefully.
 pub(crate) async fn serve(
     client: Client,

@@ -33,15 +33,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [_, id, address] = &args[..] else { return Err("usage: peers ID ADDRESS".into()) };
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;
-    #[cfg(unix)]
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    #[cfg(windows)]
-    let mut terminate = tokio::signal::windows::ctrl_shutdown()?;
-    let result = tokio::select! {
-        failed = run(&client, id, address) => failed,
-        _ = terminate.recv() => Ok(()),
-        _ = tokio::signal::ctrl_c() => Ok(()),
-    };
-    // Without this, the process stays listed until its session expires.
-    Ok(result.and(client.close().await)?)
+    // This closes the client. Otherwise the process stays listed until its session expires.
+    Ok(client.run_until(zk_tokio::stop_signal()?, run(&client, id, address)).await?)
 }

@@ -4,7 +4,7 @@
 
 use std::{error::Error, time::Duration};
 
-use tokio::{fs, signal, time::sleep};
+use tokio::{fs, time::sleep};
 use zk_tokio::{
     Client,
     recipes::{Candidate, LeadOutcome, LeaderLatch, Term},
@@ -14,19 +14,17 @@ use zk_tokio::{
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().init();
-    #[cfg(unix)]
-    let mut stop = signal::unix::signal(signal::unix::SignalKind::terminate())?;
-    #[cfg(windows)]
-    let mut stop = signal::windows::ctrl_c()?;
+    let stop = zk_tokio::stop_signal()?;
     let settings = Settings::from_env()?.or(Settings::from_file("service.toml")?);
     let client = zk_tokio::builder_from_settings(&settings)?.connect_lazy();
-    let outcome = tokio::select! {
-        failed = campaign(&client) => failed.map_err(Into::into),
-        failed = export_metrics(&client) => failed.map_err(Into::into),
-        _ = stop.recv() => Ok(()),
+    let service = async {
+        tokio::select! {
+            failed = campaign(&client) => Ok(failed?),
+            failed = export_metrics(&client) => Ok(failed?),
+        }
     };
-    // The next leader takes over now, not when the session would expire.
-    outcome.and(client.close().await.map_err(Into::into))
+    // The next leader takes over at the signal, not when the session would expire.
+    client.run_until(stop, service).await
 }
 
 pub(crate) async fn campaign(client: &Client) -> Result<(), zk_tokio::Error> {

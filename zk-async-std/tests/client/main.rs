@@ -3,6 +3,8 @@
 mod connector;
 mod quickstart;
 mod smol_executor;
+#[cfg(all(unix, feature = "signal"))]
+mod stop_signal;
 
 use std::{
     env,

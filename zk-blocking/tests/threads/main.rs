@@ -17,6 +17,8 @@ mod quickstart;
 mod sharing;
 mod slow_connects;
 mod smoke;
+#[cfg(all(unix, feature = "signal"))]
+mod stop_signal;
 mod system_calls;
 
 use std::{

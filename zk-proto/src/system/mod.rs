@@ -6,6 +6,8 @@ pub(crate) mod log_thread;
 pub(crate) mod parking;
 #[cfg(feature = "client")]
 pub(crate) mod sleep_time;
+#[cfg(feature = "signal")]
+pub(crate) mod stop_signal;
 
 use core::time::Duration;
 use std::{

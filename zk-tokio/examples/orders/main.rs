@@ -6,31 +6,11 @@ mod service;
 
 use std::{env, error::Error};
 
-use tokio::signal;
-
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().init();
     let port = env::args().nth(1).ok_or("usage: orders PORT")?.parse()?;
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
-
-    #[cfg(unix)]
-    let mut terminate = signal::unix::signal(signal::unix::SignalKind::terminate())?;
-    #[cfg(windows)]
-    let mut terminate = signal::windows::ctrl_shutdown()?;
     let client = zk_tokio::builder(&servers)?.connect_lazy();
-    let result = tokio::select! {
-        failed = service::run(&client, port) => failed,
-        failed = ended(&client) => failed,
-        _ = terminate.recv() => Ok(()),
-        _ = signal::ctrl_c() => Ok(()),
-    };
-    Ok(result.and(client.close().await)?)
-}
-
-/// Waits until the client has ended, and returns the reason.
-pub(crate) async fn ended(client: &zk_tokio::Client) -> Result<(), zk_tokio::Error> {
-    let mut states = client.states();
-    while states.next().await.is_some() {}
-    client.connected().await
+    Ok(client.run_until(zk_tokio::stop_signal()?, service::run(&client, port)).await?)
 }

@@ -93,7 +93,8 @@ macro_rules! methods {
 }
 
 methods! { |text|
-    Client: connected(), next_challenge(), follow_ensemble(), close(), sleep(any()), add_auth(any()),
+    Client: connected(), ended(), run_until(async {}, async { Ok::<_, Error>(text.len()) }),
+        next_challenge(), follow_ensemble(), close(), sleep(any()), add_auth(any()),
         timeout(any(), async { Ok::<_, Error>(text.len()) }), create(&text, &text), delete(&text), exists(&text),
         get_data(&text),
         set_data(&text, &text), get_children(&text), get_acl(&text), set_acl(&text, &any::<Vec<_>>()), sync(&text),

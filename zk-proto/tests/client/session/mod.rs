@@ -7,6 +7,8 @@ mod keeper;
 mod prometheus;
 #[cfg(feature = "test-hooks")]
 mod resumption;
+#[cfg(feature = "test-hooks")]
+mod run_until;
 mod sasl;
 mod sessions;
 mod standalone;

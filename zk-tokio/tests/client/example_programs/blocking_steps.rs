@@ -64,11 +64,7 @@ impl Host {
         let client = cluster.connect_with(zk_tokio::builder("cluster")?.close_timeout(leader::TIME_TO_STOP)).await?;
         let steps = self.steps.clone();
         let step = Box::leak(Box::new(move |hold: &Hold| steps.end(hold.wait(steps.begin()))));
-        let result = tokio::select! {
-            failed = leader::run(&client, step) => failed,
-            () = self.signal.notified() => Ok(()),
-        };
-        result.and(client.close().await)
+        client.run_until(self.signal.notified(), leader::run(&client, step)).await
     }
 
     async fn run_once_per_period(&self, cluster: &Cluster, start: Instant) -> Result<(), zk_tokio::Error> {
