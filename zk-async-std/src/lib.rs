@@ -46,7 +46,7 @@
 //! motto.set(&"first come".to_owned()).await?;
 //!
 //! // This view has the client's own writes. `changed` waits for the next view.
-//! let view = motto.ready().await?;
+//! let view = motto.synced().await?;
 //! assert_eq!(view.value().unwrap(), "first come");
 //! # Ok(())
 //! # }) }

@@ -47,7 +47,7 @@
 //! motto.set(&"first come".to_owned()).wait()?;
 //!
 //! // This view has the client's own writes. `changed` waits for the next view.
-//! let view = motto.ready().wait()?;
+//! let view = motto.synced().wait()?;
 //! assert_eq!(view.value().unwrap(), "first come");
 //! # Ok(())
 //! # }

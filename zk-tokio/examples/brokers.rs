@@ -19,7 +19,7 @@ pub(crate) async fn list(client: &Client, path: &str) -> Result<(), Box<dyn Erro
     // At a wrong path, the map would just be empty.
     client.get_data(path).await?;
     let brokers = SharedMap::new(client, path, FromJson::<Broker>::new())?;
-    let view = client.timeout(TIMEOUT, brokers.ready()).await?;
+    let view = client.timeout(TIMEOUT, brokers.synced()).await?;
     for (id, broker) in view.iter() {
         match broker {
             Ok(Broker { endpoints }) => println!("broker {id} is at {endpoints:?}"),

@@ -5,7 +5,6 @@
 use std::{env, error::Error};
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch::{self, Sender};
 use zk_tokio::Client;
 use zk_tokio::recipes::{Json, SharedValue};
 
@@ -22,15 +21,14 @@ impl Default for Settings {
     }
 }
 
-/// Passes the settings on to the rest of the program.
-pub(crate) async fn follow(client: &Client, to: Sender<Settings>) -> Result<(), zk_tokio::Error> {
+pub(crate) async fn follow(client: &Client, apply: impl Fn(Settings)) -> Result<(), zk_tokio::Error> {
     let shared = SharedValue::new(client, "/search/settings", Json::<Settings>::new())?;
-    let mut view = shared.ready().await?;
+    let mut view = shared.synced().await?;
     loop {
         match view.rejected() {
             Some(reason) => eprintln!("ignoring invalid settings: {reason}"),
             // `value` is `None` if the node does not exist.
-            None => _ = to.send_replace(view.value().cloned().unwrap_or_default()),
+            None => apply(view.value().cloned().unwrap_or_default()),
         }
         view = shared.changed(&view).await?;
     }
@@ -41,11 +39,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;
-    let (sender, mut settings) = watch::channel(Settings::default());
-    tokio::spawn(async move {
-        while settings.changed().await.is_ok() {
-            println!("{:?}", *settings.borrow_and_update());
-        }
-    });
-    Ok(follow(&client, sender).await?)
+    Ok(follow(&client, |settings| println!("{settings:?}")).await?)
 }

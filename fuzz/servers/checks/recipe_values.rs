@@ -59,7 +59,7 @@ async fn check_shared_value(client: &Client, choice: u8, fields: &Fields) -> Res
     let Fields { text, .. } = fields;
     let value = SharedValue::new(client, "/r", Utf8)?;
     value.set(text).await?;
-    let seen = value.ready().await?;
+    let seen = value.synced().await?;
     assert!(seen.value() == Some(text), "recipe {choice}: read back {seen:?} for {fields:?}");
     Ok(())
 }
@@ -153,12 +153,12 @@ async fn check_releases_and_map(client: &Client, choice: u8, fields: &Fields) ->
     let settings = Settings::from([(text.clone(), Bytes::from(data.clone())), (other_text.clone(), Bytes::new())]);
     let releases = ConfigReleases::new(client, "/r", RawSettings)?;
     releases.publish(&settings).await?;
-    let seen = releases.follow()?.ready().await?;
+    let seen = releases.follow()?.synced().await?;
     assert!(seen.value() == Some(&settings), "recipe {choice}: read back {seen:?} for {fields:?}");
 
     let map = SharedMap::new(client, "/map", Utf8)?;
     map.set(text, other_text).await?;
-    let seen = map.ready().await?;
+    let seen = map.synced().await?;
     assert!(seen.get(text) == Ok(Some(other_text)), "recipe {choice}: read back {seen:?} for {fields:?}");
     Ok(())
 }

@@ -226,7 +226,7 @@ refused! { writes_and_shared_data_name_their_operation_and_path |c|
     "AtomicNumber::update" A, {} number(c).update(Some);
     "AtomicNumber::compare_and_set" A, {} number(c).compare_and_set(0, 1);
     "IdAllocator::take" A, {} IdAllocator::new(number(c), NonZeroU32::MIN).take();
-    "SharedValue::ready" A, {} value(c).ready();
+    "SharedValue::synced" A, {} value(c).synced();
     "SharedValue::caught_up" A, {} value(c).caught_up();
     "SharedValue::current" A, {} after_load(c, value(c), SharedValue::current);
     "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| value(c).get_in(nodes).await);
@@ -234,29 +234,29 @@ refused! { writes_and_shared_data_name_their_operation_and_path |c|
     "SharedValue::set_if_missing" A, {} value(c).set_if_missing(&1);
     "SharedValue::update" A, {} value(c).update(|_| Some(1));
     "SharedValue::try_update" A, {} value(c).try_update(|_| Ok::<_, Error>(Some(1)));
-    "SharedValue::compare_and_set" A, { let seen = value(c).ready().await.unwrap(); } value(c).compare_and_set(&seen, &1);
-    "SharedMap::ready" A, {} map(c).ready();
+    "SharedValue::compare_and_set" A, { let seen = value(c).synced().await.unwrap(); } value(c).compare_and_set(&seen, &1);
+    "SharedMap::synced" A, {} map(c).synced();
     "SharedMap::caught_up" A, {} map(c).caught_up();
     "SharedMap::current" A, {} after_load(c, map(c), SharedMap::current);
     "SharedMap::set" "/a/b", {} map(c).set("b", &1);
     "SharedMap::set_if_missing" "/a/b", {} map(c).set_if_missing("b", &1);
     "SharedMap::remove" "/a/b", {} map(c).remove("b");
-    "SharedMap::compare_and_set" "/a/b", { let seen = map(c).ready().await.unwrap(); } map(c).compare_and_set(&seen, "b", &1);
+    "SharedMap::compare_and_set" "/a/b", { let seen = map(c).synced().await.unwrap(); } map(c).compare_and_set(&seen, "b", &1);
     "ConfigReleases::publish" A, {} releases(c).publish(&Settings::new());
     "ConfigReleases::publish_after" A,
-        { let seen = releases(c).follow().unwrap().ready().await.unwrap(); }
+        { let seen = releases(c).follow().unwrap().synced().await.unwrap(); }
         releases(c).publish_after(&seen, &Settings::new());
     "ConfigReleases::switch_to" A,
         { let name = releases(c).publish(&Settings::new()).await.unwrap(); } releases(c).switch_to(&name);
     "ConfigReleases::switch_after" A,
         {
             let name = releases(c).publish(&Settings::new()).await.unwrap();
-            let seen = releases(c).follow().unwrap().ready().await.unwrap();
+            let seen = releases(c).follow().unwrap().synced().await.unwrap();
         }
         releases(c).switch_after(&seen, &name);
     "ConfigReleases::list" A, {} releases(c).list();
     "ConfigReleases::prune" A, {} releases(c).prune();
-    "FollowedRelease::ready" A, {} releases(c).follow().unwrap().ready();
+    "FollowedRelease::synced" A, {} releases(c).follow().unwrap().synced();
     "FollowedRelease::caught_up" A, {} releases(c).follow().unwrap().caught_up();
     "FollowedRelease::current" A, {} after_load(c, releases(c).follow().unwrap(), FollowedRelease::current);
 }

@@ -37,7 +37,7 @@ fn value<C: ValueCodec<Value: PartialEq> + Clone>(process: &Process, path: &str,
     let new = || SharedValue::new(&process.client, path, codec.clone());
     process.case(path, async { Ok(new()?.set(value).await?) }, async {
         let shared = new()?;
-        let view = shared.ready().await?;
+        let view = shared.synced().await?;
         assert!(view.value() == Some(value), "another value, or {:?}", view.rejected());
         shared.compare_and_set(&view, value).await?;
         Ok(())
@@ -55,7 +55,7 @@ fn map(process: &Process) {
     };
     process.case("/map", write, async {
         let map = SharedMap::new(&process.client, "/map", Utf8)?;
-        let view = map.ready().await?;
+        let view = map.synced().await?;
         let found = view.iter().map(|(key, value)| Ok((key, value?.as_str())));
         assert_eq!(found.collect::<Fallible<Vec<_>>>()?, entries);
         map.compare_and_set(&view, "db/host", &"db2".into()).await?;
@@ -79,11 +79,11 @@ fn releases<C: ReleaseCodec<Value: PartialEq>>(
         let names = releases.list().await?;
         assert_eq!(names.len(), 2);
         let followed = releases.follow()?;
-        let view = followed.ready().await?;
+        let view = followed.synced().await?;
         assert!(view.value() == Some(second), "another value, or {:?}", view.rejected());
         assert_eq!(view.name(), Some(names[1].as_str()));
         releases.switch_after(&view, &names[0]).await?;
-        let view = releases.follow()?.ready().await?;
+        let view = releases.follow()?.synced().await?;
         assert!(view.value() == Some(first), "another value, or {:?}", view.rejected());
         let name = releases.publish_after(&view, third).await?;
         assert!(name.starts_with("0000000003-"), "{name}");

@@ -29,7 +29,7 @@ async fn work_through_faults() {
     client.create("/value", b"\xff").await.unwrap();
     watcher.changed().await.unwrap();
     let value = SharedValue::new(&client, "/value", Utf8).unwrap();
-    assert!(matches!(value.ready().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+    assert!(matches!(value.synced().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
 
     let lock = Lock::new(&client, "/lock").unwrap();
     let guard = lock.acquire().await.unwrap();

@@ -29,7 +29,7 @@ async fn use_client(mut after_each_step: impl FnMut()) {
     after_each_step();
 
     let value = SharedValue::new(&client, "/value", Utf8).unwrap();
-    let view = value.ready().await.unwrap();
+    let view = value.synced().await.unwrap();
     after_each_step();
     client.create("/value", b"new").await.unwrap();
     value.changed(&view).await.unwrap();

@@ -21,7 +21,7 @@ use super::{
         report::Report,
         retry_policy::RetryPolicy,
         revision::Revision,
-        session::{catch_up_unless_cut_off, not_loaded_error, or_client_ended},
+        session::{not_loaded_error, or_client_ended, sync_then_view},
     },
     update::{Change, Effect, Found, Update, has_changed},
     value::{CodecError, ValueCodec, encode},
@@ -44,7 +44,7 @@ use crate::{
 /// // Sets a default in /app/settings/db/host.
 /// settings.set_if_missing("db/host", &"db-7".into()).await?;
 ///
-/// let mut seen = settings.ready().await?;
+/// let mut seen = settings.synced().await?;
 /// // Fails with `Declined` if another client has set this entry in between.
 /// settings.compare_and_set(&seen, "db/port", &"5432".into()).await?;
 /// loop {
@@ -67,7 +67,7 @@ use crate::{
 /// [Publish](super::ConfigReleases) settings that belong together as one release instead.
 ///
 /// [`current`](Self::current) shows this client's own write only once the server has reported the
-/// change. [`ready`](Self::ready) waits for that.
+/// change. [`synced`](Self::synced) waits for that.
 ///
 /// # Failures and cancellation
 ///
@@ -199,44 +199,34 @@ impl<C: ValueCodec> SharedMap<C> {
     }
 
     /// Returns a view that is as new as every reply that this client has received.
-    /// [`SharedValue::ready`](super::SharedValue::ready) says what it waits for.
+    /// [`SharedValue::synced`](super::SharedValue::synced) says what it waits for.
     ///
-    /// The view is a snapshot. Keep this handle to get later ones. This method is cancel safe.
+    /// In this view, each entry whose data the codec has rejected is an error. The view is a
+    /// snapshot. Keep this handle to get later ones. This method is cancel safe.
     ///
     /// # Errors
     ///
-    /// Fails if the client ends before the first read, or if the first read of the root fails, for
-    /// example with [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
-    /// [retry](crate::recipes#when-the-server-refuses). If the client ends later, or the server
-    /// refuses a later read of the root, the view becomes [stale](SharedMapView::is_stale) instead.
-    /// The wait for a pending read fails at the `request_timeout`.
-    #[doc(alias = "synced")]
-    pub async fn ready(&self) -> Result<SharedMapView<C::Value>, Error> {
-        let loaded =
-            self.cache.retry_trigger().wait_for_result(&self.client, &self.handle, |published| published.loaded());
-        loaded.await.map_err(self.at("SharedMap::ready"))?;
-        let catch_up = async {
-            self.cache.catch_up().await?;
-            self.catch_up_with_cache().await
+    /// Fails if the client has ended, and while it cannot read the root, for example because of
+    /// [`NoAuth`](crate::code::ErrorCode::NoAuth). You can call this method again to
+    /// [retry](crate::recipes#when-the-server-refuses).
+    #[doc(alias = "ready")]
+    pub async fn synced(&self) -> Result<SharedMapView<C::Value>, Error> {
+        let view = async {
+            self.cache.synced().await?;
+            self.catch_up_with_cache().await?;
+            self.cache.retry_trigger().wait_for_result(&self.client, &self.handle, |published| published.fresh()).await
         };
-        catch_up_unless_cut_off(&self.client, catch_up).await.map_err(self.at("SharedMap::ready"))?;
-        Ok(self.latest())
+        view.await.map_err(self.at("SharedMap::synced"))
     }
 
-    /// Returns a view that shows every write that any client had completed before this call.
-    /// [`TreeCache::caught_up`] gives the cost and the limits.
-    ///
-    /// In this view, each entry whose data the codec has rejected is an error.
+    /// As [`synced`](Self::synced), but the view shows every write that any client had completed
+    /// before this call. [`TreeCache::caught_up`] gives the cost and the limits.
     ///
     /// # Errors
     ///
-    /// Fails if the client has ended, while it cannot read the root, on a read-only server, and at
-    /// the `request_timeout`.
+    /// As `synced`. Also fails on a read-only server, and at the `request_timeout`.
     pub async fn caught_up(&self) -> Result<SharedMapView<C::Value>, Error> {
-        let at = || self.at("SharedMap::caught_up");
-        self.cache.caught_up().await.map_err(at())?;
-        self.catch_up_with_cache().await.map_err(at())?;
-        Ok(self.latest().into_exact())
+        sync_then_view(&self.client, || self.synced()).await.map_err(self.at("SharedMap::caught_up"))
     }
 
     /// Waits until the task has published what the cache has now.
@@ -467,6 +457,14 @@ impl<T> Published<T> {
     /// Returns the view, or why it has not loaded. `None` while the load is under way.
     fn loaded(&self) -> Option<Result<SharedMapView<T>, Error>> {
         if self.observed.is_loaded() { Some(Ok(self.observed.clone())) } else { self.root_error.clone().map(Err) }
+    }
+
+    /// Returns the view of the current data, or why there is none. `None` while reads are under way.
+    fn fresh(&self) -> Option<Result<SharedMapView<T>, Error>> {
+        if self.observed.is_stale() {
+            return self.root_error.clone().map(Err);
+        }
+        Some(Ok(self.observed.clone().into_exact()))
     }
 }
 

@@ -125,7 +125,7 @@ impl<T> SharedMapView<T> {
     /// * The error of the read, if the client cannot read the entry's node or one above it.
     /// * [`ErrorKind::NotAValue`](crate::client::ErrorKind::NotAValue) if the codec has rejected
     ///   the data, and the entry has no earlier value or the view is from
-    ///   [`caught_up`](super::SharedMap::caught_up).
+    ///   [`synced`](super::SharedMap::synced) or `caught_up`.
     pub fn get(&self, key: &str) -> Result<Option<&T>, Error> {
         Ok(self.entry(key)?.map(MapEntry::value))
     }

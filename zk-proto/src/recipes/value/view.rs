@@ -12,7 +12,7 @@ use crate::{
         support::{
             observable::{Observable, Status, Subscription},
             revision::Revision,
-            session::{catch_up_unless_cut_off, not_loaded_error, or_client_ended},
+            session::{not_loaded_error, or_client_ended},
         },
     },
 };
@@ -87,13 +87,13 @@ pub(in crate::recipes) struct Published<T> {
     pub(in crate::recipes) is_loaded: bool,
     /// Why the latest read of the node has failed.
     pub(in crate::recipes) read_error: Option<Error>,
-    /// Whether `ready` returns `read_error` instead of waiting, whatever its kind.
-    pub(in crate::recipes) fails_ready: bool,
+    /// Whether `synced` returns `read_error` instead of waiting, whatever its kind.
+    pub(in crate::recipes) fails_synced: bool,
 }
 
 impl<T> Default for Published<T> {
     fn default() -> Self {
-        Self { observed: SharedView::unread(), is_loaded: false, read_error: None, fails_ready: false }
+        Self { observed: SharedView::unread(), is_loaded: false, read_error: None, fails_synced: false }
     }
 }
 
@@ -111,7 +111,7 @@ impl<T> Published<T> {
             error.kind(),
             ErrorKind::Server(ErrorCode::NoAuth) | ErrorKind::NoChroot(_) | ErrorKind::ReplyTooLarge { .. }
         );
-        (is_lasting || self.fails_ready).then(|| error.clone())
+        (is_lasting || self.fails_synced).then(|| error.clone())
     }
 
     /// Returns the view, or why it has not loaded. `None` while the first read is under way.
@@ -121,38 +121,37 @@ impl<T> Published<T> {
         }
         self.lasting_read_error().or_else(|| self.observed.ensure_accepted().err()).map(Err)
     }
+
+    /// Returns the view of the node's current data, or why there is none. `None` while a read is
+    /// under way.
+    fn fresh(&self) -> Option<Result<SharedView<T>, Error>> {
+        if self.observed.is_stale {
+            return self.lasting_read_error().map(Err);
+        }
+        Some(self.observed.ensure_accepted().map(|()| self.observed.clone()))
+    }
 }
 
 impl<T> Subscription<Published<T>> {
-    /// Waits until the view has loaded, and is as new as every reply. `cache` is the one that the
-    /// task follows.
+    /// Waits until the view is as new as every reply. `cache` is the one that the task follows.
     ///
-    /// If an error dates from before this call, the cause may be fixed by now. So the cache first
+    /// If an error dates from before this call, the cause may be fixed by now. So the task first
     /// gets time to read again.
-    pub(in crate::recipes) async fn ready(&self, client: &Client, cache: &NodeCache) -> Result<SharedView<T>, Error> {
-        // Rejected data is no result yet: this client may have just repaired it.
-        let first_read = |published: &mut Published<T>| match published.lasting_read_error() {
-            Some(error) if !published.is_loaded => Some(Err(error)),
-            _ => published.loaded().map(|_| Ok(())),
-        };
-        cache.retry_trigger().wait_for_result(client, self, first_read).await?;
-        let catch_up = async {
-            cache.catch_up().await?;
-            self.catch_up_with(client, cache).await
-        };
-        catch_up_unless_cut_off(client, catch_up).await?;
-        cache.retry_trigger().wait_for_result(client, self, |published| published.loaded()).await
+    pub(in crate::recipes) async fn synced(&self, client: &Client, cache: &NodeCache) -> Result<SharedView<T>, Error> {
+        cache.synced().await?;
+        self.catch_up_with(client, cache).await?;
+        cache.retry_trigger().wait_for_result(client, self, |published| published.fresh()).await
     }
 
     /// Waits until the task has published what `cache` has now.
-    pub(in crate::recipes) async fn catch_up_with(&self, client: &Client, cache: &NodeCache) -> Result<(), Error> {
+    async fn catch_up_with(&self, client: &Client, cache: &NodeCache) -> Result<(), Error> {
         let node = cache.latest();
         // Waking the task without need would make it read a rejected release again.
         let is_shown = self.with(|published| {
             let SharedView { revision, is_stale, .. } = published.observed;
             published.loaded().is_some()
                 && revision == node.revision()
-                && (is_stale == node.is_stale || published.fails_ready)
+                && (is_stale == node.is_stale || published.fails_synced)
         });
         if is_shown { Ok(()) } else { self.catch_up(client).await }
     }

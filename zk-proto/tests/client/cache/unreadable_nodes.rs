@@ -111,7 +111,7 @@ fn a_map_does_not_show_an_unreadable_entry_as_missing() {
         create_tree(env).await;
         let map = SharedMap::new(&env.client, "/t", Utf8).unwrap();
 
-        for view in [map.ready().await, map.caught_up().await, map.current()].map(Result::unwrap) {
+        for view in [map.synced().await, map.caught_up().await, map.current()].map(Result::unwrap) {
             assert_eq!(readability(view.iter()), [("a", true), ("b", false), ("c", true)]);
             assert_eq!(readability(view.entries()), readability(view.iter()));
             assert_denied(view.get("b"));
@@ -124,7 +124,7 @@ fn a_map_does_not_show_an_unreadable_entry_as_missing() {
         let denied = map.current().unwrap();
         env.unhide("/t/b").await;
         map.changed(&denied).await.unwrap();
-        assert_eq!(map.ready().await.unwrap().get("b/below").unwrap().unwrap(), "data");
+        assert_eq!(map.synced().await.unwrap().get("b/below").unwrap().unwrap(), "data");
     });
 }
 

@@ -204,7 +204,7 @@ fn views_fail_until_they_may_read_their_root() {
                 // A tree view includes its root.
                 tree.synced().await.map(|view| view.len() - 1),
                 children_cache.settled(SECOND).await.map(|view| view.len()),
-                map.ready().await.map(|view| view.iter().count()),
+                map.synced().await.map(|view| view.iter().count()),
                 members.synced().await.map(|view| view.len()),
             ]
             .map(|size| size.map_err(|error| error.kind().clone()))
@@ -220,8 +220,7 @@ fn views_fail_until_they_may_read_their_root() {
         env.hide_by_acl("/t").await;
         // Long enough for the periodic checks of all four caches to find the root unreadable.
         env.sleep_ms(60_000).await;
-        // The map stays ready with its last entries, and only becomes stale.
-        assert_eq!(sizes().await, [Err(NO_AUTH), Err(NO_AUTH), Ok(3), Err(NO_AUTH)]);
+        assert_eq!(sizes().await, [const { Err(NO_AUTH) }; 4]);
         assert!(map.current().unwrap().is_stale() && children_cache.snapshot().unwrap().len() == 3);
         env.other_client.create("/t/new", b"x").await.unwrap();
         env.unhide("/t").await;

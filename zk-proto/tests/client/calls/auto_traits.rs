@@ -156,14 +156,14 @@ methods! { |text|
 
     Update: run(|_| Change::set(text.clone())), try_run(|_| Ok::<_, Error>(Change::set(text.clone())));
     Transaction: read(&text);
-    SharedValue<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text), set(&text),
+    SharedValue<Utf8>: synced(), caught_up(), changed(&any()), set_if_missing(&text), set(&text),
         compare_and_set(&any(), &text), update(|_| Some(text.clone())),
         try_update(|_| Ok::<_, Error>(Some(text.clone()))), get_in(&mut any());
-    SharedMap<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
+    SharedMap<Utf8>: synced(), caught_up(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
         compare_and_set(&any(), &text, &text), remove(&text);
     ConfigReleases<RawSettings>: publish(&any()), publish_after(&any(), &any()), switch_to(&text),
         switch_after(&any(), &text), list();
-    FollowedRelease<Settings>: ready(), caught_up(), changed(&any());
+    FollowedRelease<Settings>: synced(), caught_up(), changed(&any());
     AtomicNumber: get(), add(1), update(|_| text.parse().ok()), compare_and_set(1, 2), set(1), get_in(&mut any());
     IdAllocator: take();
     WriteBatcher: write(Op::Check { path: &text, version: any() });

@@ -126,7 +126,7 @@ fn from_json_reads_a_type_without_serialize_and_refuses_to_write_it() {
         env.client.create("/a", stored).await.unwrap();
         let value = SharedValue::new(&env.client, "/a", FromJson::<Broker>::new()).unwrap();
 
-        assert_eq!(value.ready().await.unwrap().value(), Some(&Broker { port: 9092 }));
+        assert_eq!(value.synced().await.unwrap().value(), Some(&Broker { port: 9092 }));
         assert!(matches!(value.set(&Broker { port: 1 }).await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
         assert!(matches!(value.update(|broker| broker).await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
         assert_eq!(env.data("/a").unwrap(), stored);

@@ -19,7 +19,7 @@ async fn binary_numbers_cannot_tell_text() {
     let count = SharedCount::new(&client, "/count", Count).unwrap();
     let number = AtomicNumber::new(&client, "/number").unwrap();
 
-    assert_eq!(count.ready().await.unwrap().value(), Some(&825_241_648));
+    assert_eq!(count.synced().await.unwrap().value(), Some(&825_241_648));
     assert_eq!(number.get().await.unwrap() / 10_i64.pow(17), 35);
     assert_eq!(number.layout(NumberLayout::Decimal).get().await.unwrap(), 10_000_000);
 }

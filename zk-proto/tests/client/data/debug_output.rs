@@ -14,7 +14,7 @@ fn releases_print_no_settings() {
         releases.publish(&settings).await.unwrap();
         let followed = releases.follow().unwrap();
 
-        assert_prints_contents(followed.ready().await.unwrap());
+        assert_prints_contents(followed.synced().await.unwrap());
         assert_prints_only_path("/config", &[&releases, &followed]);
     });
 }

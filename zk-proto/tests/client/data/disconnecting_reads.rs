@@ -22,7 +22,7 @@ fn a_release_subscriber_keeps_the_last_release_backs_off_and_recovers() {
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
         releases.publish(&release("first")).await.unwrap();
         let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
-        followed.ready().await.unwrap();
+        followed.synced().await.unwrap();
 
         publish_unreadable_release(&env, &releases).await;
         env.sleep_ms(300_000).await;
@@ -42,12 +42,12 @@ fn a_release_subscriber_keeps_the_last_release_backs_off_and_recovers() {
 }
 
 #[test]
-fn a_release_subscriber_reports_the_error_from_ready_and_reads_the_next_release_at_once() {
+fn a_release_subscriber_reports_the_error_from_synced_and_reads_the_next_release_at_once() {
     run(async |env| {
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
         publish_unreadable_release(&env, &releases).await;
         let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
-        assert!(matches!(followed.ready().await.unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
+        assert!(matches!(followed.synced().await.unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
 
         env.client.connected().await.unwrap();
         releases.publish(&release("next")).await.unwrap();
@@ -66,13 +66,14 @@ fn a_refused_release_does_not_look_damaged_during_a_disconnect() {
         env.other_client.set_acl(&format!("/r/releases/{name}"), &[Acl::anyone(Perms::ADMIN)]).await.unwrap();
         let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
         let refused = Err(ErrorKind::Server(ErrorCode::NoAuth).into());
-        assert_eq!(followed.ready().await.map(drop), refused);
+        assert_eq!(followed.synced().await.map(drop), refused);
 
         env.cut_network();
         env.sleep_ms(100).await;
 
         assert_eq!(followed.current().map(drop), refused);
-        assert_eq!(followed.ready().await.map(drop), refused);
+        env.heal_network();
+        assert_eq!(followed.synced().await.map(drop), refused);
     });
 }
 
@@ -82,7 +83,7 @@ fn a_release_is_stale_from_a_disconnect_right_behind_its_pointer_until_the_lates
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
         releases.publish(&release("first")).await.unwrap();
         let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
-        followed.ready().await.unwrap();
+        followed.synced().await.unwrap();
         let neighbour = NodeCache::new(&env.client, "/neighbour").unwrap();
         neighbour.synced().await.unwrap();
         // The client reads the pointer and then the neighbour. Later connections get no reply.

@@ -218,7 +218,7 @@ fn a_write_whose_condition_fails_is_declined() {
     run(async |env| {
         let number = AtomicNumber::new(&env.client, "/number").unwrap();
         let value = SharedValue::new(&env.client, "/value", Count).unwrap();
-        let outdated = value.ready().await.unwrap();
+        let outdated = value.synced().await.unwrap();
         value.set(&1).await.unwrap();
 
         let errors = [
@@ -244,6 +244,6 @@ fn a_write_that_promises_a_state_returns_whether_it_has_changed_anything() {
         assert_eq!([value.set_if_missing(&1).await, value.set_if_missing(&2).await], [Ok(true), Ok(false)]);
         assert_eq!([map.set_if_missing("a", &1).await, map.set_if_missing("a", &2).await], [Ok(true), Ok(false)]);
         assert_eq!([map.remove("a").await, map.remove("a").await], [Ok(true), Ok(false)]);
-        assert_eq!(value.ready().await.unwrap().value(), Some(&1));
+        assert_eq!(value.synced().await.unwrap().value(), Some(&1));
     });
 }

@@ -46,14 +46,14 @@ fn a_value_whose_first_data_is_rejected_loads_only_once_it_is_repaired() {
         env.other_client.create("/rate", b"typo").await.unwrap();
         let value = SharedValue::new(&env.client, "/rate", Rate).unwrap();
 
-        assert_not_a_value(value.ready().await);
+        assert_not_a_value(value.synced().await);
         assert_not_a_value(value.current());
         assert_not_a_value(value.caught_up().await);
         assert_eq!(value.set_if_missing(&1).await, Ok(false));
 
         env.limit_replies_per_second(100);
         value.set(&2).await.unwrap();
-        assert_eq!(value.ready().await.unwrap().value(), Some(&2));
+        assert_eq!(value.synced().await.unwrap().value(), Some(&2));
     });
 }
 
@@ -65,16 +65,16 @@ fn a_loaded_value_keeps_its_last_good_state_but_no_write_is_based_on_it() {
             if let Some(rate) = last_good {
                 value.set(&rate).await.unwrap();
             }
-            value.ready().await.unwrap();
+            value.synced().await.unwrap();
 
             update(&env.other_client, "/rate", |_| Change::set("typo")).await.unwrap();
 
             assert_not_a_value(value.caught_up().await);
-            for view in [value.ready().await.unwrap(), value.current().unwrap()] {
-                assert_eq!(view.value(), last_good.as_ref());
-                assert!(view.rejected().is_some());
-                assert_not_a_value(value.compare_and_set(&view, &3).await);
-            }
+            assert_not_a_value(value.synced().await);
+            let view = value.current().unwrap();
+            assert_eq!(view.value(), last_good.as_ref());
+            assert!(view.rejected().is_some());
+            assert_not_a_value(value.compare_and_set(&view, &3).await);
             assert_eq!(env.data("/rate").unwrap(), "typo");
 
             value.set(&4).await.unwrap();
@@ -89,7 +89,7 @@ fn a_map_loads_although_an_entry_is_rejected_and_fails_only_for_that_entry() {
         env.other_client.multi().create("/map", b"").create("/map/a", b"1").create("/map/b", b"typo").await.unwrap();
         let map = SharedMap::new(&env.client, "/map", Rate).unwrap();
 
-        let view = map.ready().await.unwrap();
+        let view = map.synced().await.unwrap();
 
         assert_eq!(view.get("a"), Ok(Some(&1)));
         assert_not_a_value(view.get("b"));
@@ -97,22 +97,23 @@ fn a_map_loads_although_an_entry_is_rejected_and_fails_only_for_that_entry() {
         assert_eq!(Vec::from_iter(view.iter().map(|(key, rate)| (key, rate.ok()))), [("a", Some(&1)), ("b", None)]);
 
         map.set("b", &2).await.unwrap();
-        assert_eq!(map.ready().await.unwrap().get("b"), Ok(Some(&2)));
+        assert_eq!(map.synced().await.unwrap().get("b"), Ok(Some(&2)));
     });
 }
 
 #[test]
-fn an_entry_keeps_its_last_good_value_except_in_a_view_that_has_caught_up() {
+fn an_entry_keeps_its_last_good_value_except_in_a_view_from_synced_or_caught_up() {
     run(async |env| {
         let map = SharedMap::new(&env.client, "/map", Rate).unwrap();
         map.set("other", &1).await.unwrap();
         map.set("key", &2).await.unwrap();
-        map.ready().await.unwrap();
+        map.synced().await.unwrap();
 
         env.other_client.set_data("/map/key", "typo").await.unwrap();
 
         let caught_up = map.caught_up().await.unwrap();
         assert_not_a_value(caught_up.get("key"));
+        assert_not_a_value(map.synced().await.unwrap().get("key"));
         assert_eq!(caught_up.get("other"), Ok(Some(&1)));
         let current = map.current().unwrap();
         assert_eq!(current.get("key"), Ok(Some(&2)));
@@ -129,11 +130,11 @@ fn an_entry_that_has_had_no_value_is_an_error_in_a_running_process_too() {
     run(async |env| {
         let map = SharedMap::new(&env.client, "/map", Rate).unwrap();
         map.set("a", &1).await.unwrap();
-        map.ready().await.unwrap();
+        map.synced().await.unwrap();
 
         env.client.create("/map/b", "typo").await.unwrap();
 
-        let view = map.ready().await.unwrap();
+        let view = map.synced().await.unwrap();
         assert_not_a_value(view.get("b"));
         assert_eq!(Vec::from_iter(view.iter().map(|(key, rate)| (key, rate.ok()))), [("a", Some(&1)), ("b", None)]);
         assert_not_a_value(map.compare_and_set(&view, "b", &3).await);
@@ -148,13 +149,13 @@ fn a_subscriber_whose_first_release_is_rejected_loads_the_next_one() {
         let releases = ConfigReleases::new(&env.client, "/config", Rate).unwrap();
         let followed = releases.follow().unwrap();
 
-        assert_not_a_value(followed.ready().await);
+        assert_not_a_value(followed.synced().await);
         assert_not_a_value(followed.current());
         assert_not_a_value(followed.caught_up().await);
 
         env.limit_replies_per_second(100);
         releases.publish(&2).await.unwrap();
-        assert_eq!(followed.ready().await.unwrap().value(), Some(&2));
+        assert_eq!(followed.synced().await.unwrap().value(), Some(&2));
     });
 }
 
@@ -164,13 +165,14 @@ fn a_subscriber_keeps_its_last_good_release_but_no_release_follows_from_it() {
         let releases = ConfigReleases::new(&env.client, "/config", Rate).unwrap();
         let good = releases.publish(&2).await.unwrap();
         let followed = releases.follow().unwrap();
-        followed.ready().await.unwrap();
+        followed.synced().await.unwrap();
 
         publish_invalid_release(&env).await;
         let pointer = env.data("/config/current");
 
         assert_not_a_value(followed.caught_up().await);
-        let view = followed.ready().await.unwrap();
+        assert_not_a_value(followed.synced().await);
+        let view = followed.current().unwrap();
         assert_eq!(view.value(), Some(&2));
         assert!(view.rejected().is_some());
         assert_not_a_value(releases.publish_after(&view, &3).await);
@@ -206,9 +208,9 @@ fn an_empty_node_is_not_missing_if_it_was_emptied_or_the_codec_accepts_it() {
     run(async |env| {
         env.other_client.multi().create("/new", b"").create("/old", b"1").set_data("/old", b"", None).await.unwrap();
 
-        assert_not_a_value(SharedValue::new(&env.client, "/old", Rate).unwrap().ready().await);
+        assert_not_a_value(SharedValue::new(&env.client, "/old", Rate).unwrap().synced().await);
         let text = SharedValue::new(&env.client, "/new", Utf8).unwrap();
-        assert_eq!(text.ready().await.unwrap().value().unwrap(), "");
+        assert_eq!(text.synced().await.unwrap().value().unwrap(), "");
         assert_eq!(text.set_if_missing(&"text".into()).await, Ok(false));
     });
 }
@@ -220,7 +222,7 @@ fn a_pointer_from_ensure_path_counts_as_no_release() {
         let releases = ConfigReleases::new(&env.client, "/config", Rate).unwrap();
         let followed = releases.follow().unwrap();
 
-        let view = followed.ready().await.unwrap();
+        let view = followed.synced().await.unwrap();
         assert!(view.value().is_none() && view.rejected().is_none(), "{view:?}");
 
         releases.publish_after(&view, &1).await.unwrap();

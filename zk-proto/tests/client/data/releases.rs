@@ -29,19 +29,19 @@ async fn an_unreadable_value_reports_no_auth() {
     let subscriber = ConfigReleases::new(&client, "/config", RawSettings).unwrap().follow().unwrap();
 
     let refused = Ok(Err(ErrorKind::Server(ErrorCode::NoAuth).into()));
-    assert_eq!(timeout(SECOND, value.ready()).await.map(|view| view.map(drop)), refused);
-    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, value.synced()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, subscriber.synced()).await.map(|view| view.map(drop)), refused);
 
     // Now the pointer is readable, but the release that it names is not.
     let releases = |client| ConfigReleases::new(client, "/open-pointer", RawSettings).unwrap();
     let name = releases(&operator).publish(&settings()).await.unwrap();
     operator.set_acl(&format!("/open-pointer/releases/{name}"), &Acl::creator_all()).await.unwrap();
     let subscriber = releases(&client).follow().unwrap();
-    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, subscriber.synced()).await.map(|view| view.map(drop)), refused);
     // A reconnect must not clear the error.
     cluster.cut_connections();
     sleep(MINUTE).await;
-    assert_eq!(timeout(SECOND, subscriber.ready()).await.map(|view| view.map(drop)), refused);
+    assert_eq!(timeout(SECOND, subscriber.synced()).await.map(|view| view.map(drop)), refused);
 }
 
 fn settings() -> Settings {
@@ -81,7 +81,7 @@ async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
     // The pointer now names an incomplete release, which subscribers reject.
     operator.delete(&setting).await.unwrap();
     let subscriber = releases.follow().unwrap();
-    assert!(matches!(subscriber.ready().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+    assert!(matches!(subscriber.synced().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
 
     operator.create(&setting, b"b").await.unwrap();
     // The pointer does not change. Allow ample time for the subscriber to notice the repair.
@@ -120,7 +120,7 @@ fn a_view_is_stale_while_releases_are_deleted_faster_than_they_are_read() {
         let releases = ConfigReleases::new(&env.other_client, "/config", RawSettings).unwrap().keep(1);
         let first = releases.publish(&settings()).await.unwrap();
         let subscriber = ConfigReleases::new(&env.client, "/config", RawSettings).unwrap().follow().unwrap();
-        subscriber.ready().await.unwrap();
+        subscriber.synced().await.unwrap();
         env.limit_replies_per_second(10);
 
         let mut last = first.clone();

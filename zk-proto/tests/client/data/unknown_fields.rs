@@ -301,7 +301,7 @@ fn publish_after_keeps_unknown_settings_and_publish_removes_them() {
         let releases = ConfigReleases::new(&env.client, "/r", Json::<Rate>::new()).unwrap();
         let followed = raw.follow().unwrap();
 
-        let seen = releases.follow().unwrap().ready().await.unwrap();
+        let seen = releases.follow().unwrap().synced().await.unwrap();
         releases.publish_after(&seen, &Rate { rate: 3 }).await.unwrap();
         assert_eq!(followed.caught_up().await.unwrap().value(), Some(&with_limit("3")));
 

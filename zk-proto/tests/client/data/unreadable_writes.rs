@@ -32,11 +32,11 @@ fn assert_values_and_maps_refuse(codec: impl ValueCodec<Value = Ratios> + Copy) 
         for bad in &BAD {
             assert_not_a_value(value.set(bad).await);
             assert_not_a_value(value.update(|_| Some(bad.clone())).await);
-            assert_not_a_value(value.compare_and_set(&value.ready().await.unwrap(), bad).await);
+            assert_not_a_value(value.compare_and_set(&value.synced().await.unwrap(), bad).await);
             assert_not_a_value(missing.set_if_missing(bad).await);
             assert_not_a_value(missing.update(|_| Some(bad.clone())).await);
             assert_not_a_value(map.set("key", bad).await);
-            assert_not_a_value(map.compare_and_set(&map.ready().await.unwrap(), "key", bad).await);
+            assert_not_a_value(map.compare_and_set(&map.synced().await.unwrap(), "key", bad).await);
             assert_not_a_value(map.set_if_missing("missing", bad).await);
             for reads_first in [false, true] {
                 let write = async |nodes: &mut Transaction| {
@@ -64,7 +64,7 @@ fn no_release_is_published_that_cannot_be_read_back() {
     run(async |env| {
         let releases = ConfigReleases::new(&env.client, "/r", Json::<Ratios>::new()).unwrap();
         let good = releases.publish(&GOOD).await.unwrap();
-        let seen = releases.follow().unwrap().ready().await.unwrap();
+        let seen = releases.follow().unwrap().synced().await.unwrap();
 
         for bad in &BAD {
             assert_not_a_value(releases.publish(bad).await);

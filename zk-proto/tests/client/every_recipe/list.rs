@@ -135,7 +135,6 @@ recipes! {
         view_from_snapshots!(NodeCache::new(client, "/a/b").unwrap(), {
             snapshot_method: snapshot,
             state: |view| ViewState::new(view.is_stale(), view.data()),
-            also_ends: synced,
         })
     });
     children_cache: watching_data("/a/b", |client| {
@@ -143,7 +142,6 @@ recipes! {
         view_from_snapshots!(cache, {
             snapshot_method: snapshot,
             state: |view| ViewState::of_entry(view.is_stale(), view.get("b").map(data_of)),
-            also_ends: synced,
         })
     });
     tree_cache: watching_data("/a/b", |client| tree_view(TreeCache::new(client, "/a").unwrap()));
@@ -154,14 +152,12 @@ recipes! {
         view_from_snapshots!(SharedValue::new(client, "/a/b", Utf8).unwrap(), {
             snapshot_method: current,
             state: |view| ViewState::new(view.is_stale(), view.value()),
-            also_ends: ready,
         })
     });
     shared_map: watching_data("/a/b", |client| {
         view_from_snapshots!(SharedMap::new(client, "/a", Utf8).unwrap(), {
             snapshot_method: current,
             state: |view| ViewState::of_entry(view.is_stale(), view.get("b")),
-            also_ends: ready,
         })
     });
     members: watching_data("/a/b", |client| {
@@ -169,7 +165,6 @@ recipes! {
         view_from_snapshots!(members, {
             snapshot_method: snapshot,
             state: |view| ViewState::of_entry(view.is_stale(), view.iter().next().map(Member::payload).transpose()),
-            also_ends: synced,
         })
     });
     service_directory: watching(register, |client| {
@@ -180,7 +175,6 @@ recipes! {
                 let address = view.iter().next().map(|instance| Ok(instance?.address.clone().unwrap()));
                 ViewState::of_entry(view.is_stale(), address.transpose())
             },
-            also_ends: synced,
         })
     });
     service_provider: watching(register, |client| {
@@ -189,7 +183,6 @@ recipes! {
         view_from_snapshots!(directory, {
             snapshot_method: snapshot,
             state: |view| ViewState::of_entry(view.is_stale(), pick_address(&provider)),
-            also_ends: synced,
         })
     });
     followed_release: watching(
@@ -203,7 +196,6 @@ recipes! {
             view_from_snapshots!(release, {
                 snapshot_method: current,
                 state: |view| ViewState::new(is_unreliable(&view), view.value().map(|settings| &settings["a"])),
-                also_ends: ready,
             })
         },
     );
@@ -267,7 +259,6 @@ fn tree_view(cache: TreeCache) -> View {
     view_from_snapshots!(cache, {
         snapshot_method: snapshot,
         state: |view| ViewState::of_entry(view.is_stale(), view.get("/a/b").map(data_of)),
-        also_ends: synced,
     })
 }
 

@@ -11,20 +11,18 @@ use zk_proto::Error;
 
 use super::kinds::ViewState;
 
-/// Makes a `View` of a handle that has the methods `changed` and `caught_up`.
+/// Makes a `View` of a handle that has the methods `synced`, `changed` and `caught_up`.
 ///
 /// ```text
 /// view_from_snapshots!(value, {
 ///     snapshot_method: current,
 ///     state: |snapshot| ViewState::new(snapshot.is_stale(), snapshot.value()),
-///     also_ends: ready, // `value.ready()` must also return when the client ends
 /// })
 /// ```
 macro_rules! view_from_snapshots {
     ($handle:expr, {
         snapshot_method: $current:ident,
         state: |$snapshot:ident| $state:expr,
-        also_ends: $other_wait:ident,
     }) => {{
         let handle = Rc::new($handle);
         let for_waiter = handle.clone();
@@ -39,7 +37,7 @@ macro_rules! view_from_snapshots {
             wait_for_end: Box::new(move || {
                 let handle = for_waiter.clone();
                 Box::pin(async move {
-                    _ = handle.$other_wait().await;
+                    _ = handle.synced().await;
                     let mut known = match handle.$current() {
                         Ok(view) => view,
                         Err(error) => return assert_ne!(*error.kind(), ErrorKind::NotLoaded, "the client has ended"),

@@ -71,13 +71,13 @@ fn each_map_warns_of_five_rejected_entries_a_minute() {
             env.client.create(&format!("/a/{number}"), DATA).parents().await.unwrap();
         }
 
-        let view = SharedMap::new(&env.client, "/a", FromJson::<u32>::new()).unwrap().ready().await.unwrap();
+        let view = SharedMap::new(&env.client, "/a", FromJson::<u32>::new()).unwrap().synced().await.unwrap();
 
         assert_eq!(view.iter().filter(|(_, value)| value.is_err()).count(), 20);
         assert_eq!(recorder.take_matching("value rejected").len(), 5);
 
         env.client.create("/b/entry", DATA).parents().await.unwrap();
-        SharedMap::new(&env.client, "/b", FromJson::<u32>::new()).unwrap().ready().await.unwrap();
+        SharedMap::new(&env.client, "/b", FromJson::<u32>::new()).unwrap().synced().await.unwrap();
         assert_eq!(recorder.take_matching("value rejected").len(), 1);
     });
 }

@@ -239,8 +239,8 @@ impl Subscriber for ReleaseSubscriber<'_> {
         self.followed.current()
     }
 
-    async fn ready(&self) -> Result<Self::View, Error> {
-        self.followed.ready().await
+    async fn synced(&self) -> Result<Self::View, Error> {
+        self.followed.synced().await
     }
 
     async fn changed(&self, known: &Self::View) -> Result<Self::View, Error> {
@@ -294,12 +294,9 @@ impl Worker<Publications> {
                 async || self.publish(&releases).await,
                 async |freshness| match freshness {
                     Freshness::CaughtUp => unless_rejected(followed.caught_up().await),
-                    Freshness::Synced => unless_rejected(followed.ready().await),
+                    Freshness::Synced => unless_rejected(followed.synced().await),
                 },
                 |view, promise| match view {
-                    Some(view) if view.is_stale() && promise.allows_stale() => {}
-                    // A rejection does not say whether it is stale.
-                    None if promise.allows_stale() => {}
                     Some(view) => promise.check(CURRENT, view.set_by()),
                     None => promise.check_with(CURRENT, true, |pointer| {
                         self.oracle(|oracle| self.shared.is_unusable(oracle, pointer))

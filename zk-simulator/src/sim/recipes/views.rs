@@ -22,7 +22,7 @@ pub(super) trait Subscriber {
 
     fn current(&self) -> Result<Self::View, Error>;
 
-    async fn ready(&self) -> Result<Self::View, Error>;
+    async fn synced(&self) -> Result<Self::View, Error>;
 
     async fn changed(&self, known: &Self::View) -> Result<Self::View, Error>;
 
@@ -71,7 +71,7 @@ impl Task {
     async fn wait_until_loaded<S: Subscriber>(&self, scope: &CallScope, subscriber: &S) -> Option<S::View> {
         let _hang_guard = self.detect_hang("to load a view");
         loop {
-            match unless_rejected(subscriber.ready().await) {
+            match unless_rejected(subscriber.synced().await) {
                 Ok(Some(view)) => return Some(view),
                 Ok(None) if self.have_faults_ended() && self.oracle(|oracle| subscriber.is_invalid(oracle)) => {
                     return None;

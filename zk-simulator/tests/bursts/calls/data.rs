@@ -88,7 +88,7 @@ fn values(table: &mut Table) {
     table
         .recipe("SharedValue", async |target| {
             let value = SharedValue::new(&target.client, &target.path, Utf8)?;
-            let view = value.ready().await?;
+            let view = value.synced().await?;
             Ok((view, value))
         })
         // Even the unconditional `set` reads the node first, and writes with a version check.
@@ -104,7 +104,7 @@ fn values(table: &mut Table) {
     table
         .recipe("SharedMap", async |target| {
             let map = SharedMap::new(&target.client, &target.path, Utf8)?;
-            let view = map.ready().await?;
+            let view = map.synced().await?;
             Ok((view, map))
         })
         .burst("set(one key)", &[Shared(Superlinear)], async |(_, map), text| map.set("key", &text).await)
@@ -138,7 +138,7 @@ fn releases(table: &mut Table) {
             let releases = ConfigReleases::new(&target.client, &target.path, RawSettings)?;
             let older = releases.publish(&settings("older")).await?;
             releases.publish(&settings("newer")).await?;
-            let current = releases.follow()?.ready().await?;
+            let current = releases.follow()?.synced().await?;
             Ok(Published { releases, older, current })
         })
         .burst("publish", &[Shared(Superlinear)], async |published, text| {
@@ -155,7 +155,7 @@ fn releases(table: &mut Table) {
         })
         .burst("list", &[Shared(Linear)], async |published, _| published.releases.list().await)
         .burst("prune", &[Shared(Linear)], async |published, _| published.releases.prune().await)
-        .burst("follow+ready", &[Shared(Linear)], async |published, _| published.releases.follow()?.ready().await);
+        .burst("follow+synced", &[Shared(Linear)], async |published, _| published.releases.follow()?.synced().await);
 }
 
 fn nodes(table: &mut Table) {

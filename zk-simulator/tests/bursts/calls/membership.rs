@@ -111,10 +111,10 @@ fn caches(table: &mut Table) {
         &[Shared(Linear), Separate(Linear)],
         async |cache, _| cache.caught_up().await,
     );
-    table.recipe("SharedValue", create_node_with_child).burst("ready", &[Separate(Linear)], async |target, _| {
-        SharedValue::new(&target.client, &target.path, Utf8)?.ready().await
+    table.recipe("SharedValue", create_node_with_child).burst("synced", &[Separate(Linear)], async |target, _| {
+        SharedValue::new(&target.client, &target.path, Utf8)?.synced().await
     });
-    table.recipe("SharedMap", create_node_with_child).burst("ready", &[Separate(Linear)], async |target, _| {
-        SharedMap::new(&target.client, &target.path, Utf8)?.ready().await
+    table.recipe("SharedMap", create_node_with_child).burst("synced", &[Separate(Linear)], async |target, _| {
+        SharedMap::new(&target.client, &target.path, Utf8)?.synced().await
     });
 }

@@ -58,7 +58,7 @@ pub(super) async fn large_release(run: &Run, client: &Client) -> Fallible {
     let published = settings(run.scaled(200), vec![0; 60_000].into());
     ConfigReleases::new(&run.unmetered_client, "/config", RawSettings)?.publish(&published).await?;
     run.start_measuring_with_fault_at_ms(MID_LOAD_MS).await;
-    let view = run.measure_wait(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.ready()).await?;
+    let view = run.measure_wait(ConfigReleases::new(client, "/config", RawSettings)?.follow()?.synced()).await?;
     ensure(view.value() == Some(&published), "the release differs from the published one")
 }
 

@@ -307,7 +307,7 @@ fn correct_uses_of_handles_are_silent(
         Ok(())
     };
     forms!(bound cache.synced());
-    forms!(bound value.ready());
+    forms!(bound value.synced());
     let _ = async || -> Fallible {
         loop {
             tree.changed().await?;

@@ -13,7 +13,7 @@ pub(super) struct Config(SharedValue<Json<Settings>>);
 impl Config {
     pub(super) async fn follow(client: &Client) -> Result<Self, Error> {
         let settings = SharedValue::new(client, "/orders/config", Json::new())?;
-        settings.ready().await?; // the first read
+        settings.synced().await?; // the first read
         Ok(Self(settings))
     }
 

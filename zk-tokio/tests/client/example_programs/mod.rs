@@ -312,7 +312,7 @@ fn live_settings_follow_each_change() {
         let operator = set_up_nodes(&cluster, &[("/search", "")]).await?;
         let client = cluster.connect().await?;
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
-        tokio::spawn(async move { follow(&client, sender).await.unwrap() });
+        tokio::spawn(async move { follow(&client, |new| _ = sender.send_replace(new)).await.unwrap() });
 
         // Let the program start while the settings node is still missing.
         sleep_secs(RECOVERY_SECS).await;

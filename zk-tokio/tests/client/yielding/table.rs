@@ -220,9 +220,9 @@ async fn every_unchanged_view_yields() -> Result<(), Error> {
         node.synced(),
         members.synced(),
         directory.synced(),
-        value.ready(),
-        map.ready(),
-        followed.ready(),
+        value.synced(),
+        map.synced(),
+        followed.synced(),
     );
     Ok(())
 }
@@ -238,7 +238,7 @@ async fn every_loaded_view_of_an_ended_client_yields() -> Result<(), Error> {
     let map = SharedMap::new(&client, "/map", Utf8)?;
     let followed = ConfigReleases::new(&client, "/releases", RawSettings)?.follow()?;
     tokio::try_join!(tree.synced(), node.synced(), members.synced(), directory.synced())?;
-    tokio::try_join!(value.ready(), map.ready(), followed.ready())?;
+    tokio::try_join!(value.synced(), map.synced(), followed.synced())?;
 
     client.close().await?;
 

@@ -1,4 +1,4 @@
-//! `synced` and `ready` return a view that is as new as every reply that the client has received.
+//! `synced` returns a view that is as new as every reply that the client has received.
 
 use crate::{prelude::*, support::recipes::settings};
 
@@ -13,35 +13,32 @@ enum Reader {
 
 type NewReader = fn(&Client) -> Reader;
 
-const CACHES: [NewReader; 4] = [
+const READERS: [NewReader; 6] = [
     |client| Reader::Node(NodeCache::new(client, "/t/n").unwrap()),
     |client| Reader::Children(ChildrenCache::new(client, "/t").unwrap()),
     |client| Reader::Tree(TreeCache::new(client, "/t").unwrap()),
     |client| Reader::Tree(TreeCache::builder(client, "/t").unwrap().watch_each_node().start()),
-];
-
-const VALUES: [NewReader; 2] = [
     |client| Reader::Value(SharedValue::new(client, "/t/n", Utf8).unwrap()),
     |client| Reader::Map(SharedMap::new(client, "/t", Utf8).unwrap()),
 ];
 
 impl Reader {
-    /// Calls `synced` or `ready`, and returns the view's text.
+    /// Calls `synced`, and returns the view's text.
     async fn read(&self) -> Result<String, Error> {
         let text = |data: &Bytes| String::from_utf8_lossy(data).into_owned();
         Ok(match self {
             Self::Node(cache) => text(cache.synced().await?.data().unwrap()),
             Self::Children(cache) => text(&cache.synced().await?.get("n")?.unwrap().data),
             Self::Tree(cache) => text(&cache.synced().await?.get("/t/n")?.unwrap().data),
-            Self::Value(value) => value.ready().await?.value().unwrap().clone(),
-            Self::Map(map) => map.ready().await?.get("n")?.unwrap().clone(),
+            Self::Value(value) => value.synced().await?.value().unwrap().clone(),
+            Self::Map(map) => map.synced().await?.get("n")?.unwrap().clone(),
         })
     }
 }
 
-/// Runs a script for each of `readers`, after the reader has loaded the text "0".
-fn with_each(readers: &[NewReader], script: impl AsyncFn(&TestEnv, Reader, NewReader)) {
-    for (index, &new_reader) in readers.iter().enumerate() {
+/// Runs a script for each reader, after the reader has loaded the text "0".
+fn with_each(script: impl AsyncFn(&TestEnv, Reader, NewReader)) {
+    for (index, &new_reader) in READERS.iter().enumerate() {
         println!("reader {index}");
         run(async |env| {
             env.other_client.create("/t/n", b"0").parents().await.unwrap();
@@ -53,14 +50,10 @@ fn with_each(readers: &[NewReader], script: impl AsyncFn(&TestEnv, Reader, NewRe
     }
 }
 
-fn all_readers() -> Vec<NewReader> {
-    [&CACHES[..], &VALUES].concat()
-}
-
 #[test]
 fn two_clients_that_add_under_a_lock_lose_no_addition() {
     for additions_per_turn in [1, 10] {
-        with_each(&all_readers(), async |env, reader, new_reader| {
+        with_each(async |env, reader, new_reader| {
             // Replies arrive one at a time, so that a view can lag behind the reply to a write.
             env.deliver_frames_singly();
             env.limit_replies_per_second(1_000);
@@ -85,7 +78,7 @@ fn two_clients_that_add_under_a_lock_lose_no_addition() {
 
 #[test]
 fn a_read_of_an_unchanged_view_costs_no_request_and_no_time() {
-    with_each(&all_readers(), async |env, reader, _| {
+    with_each(async |env, reader, _| {
         let requests = env.requests().len();
 
         let took = timed(env, async { reader.read().await.unwrap() }).await;
@@ -98,7 +91,7 @@ fn a_read_of_an_unchanged_view_costs_no_request_and_no_time() {
 fn a_read_needs_the_driver_only_if_the_client_has_received_something() {
     use futures_util::FutureExt;
 
-    with_each(&all_readers(), async |env, reader, _| {
+    with_each(async |env, reader, _| {
         reader.read().await.unwrap();
         assert_eq!(reader.read().now_or_never(), Some(Ok("0".into())));
 
@@ -116,7 +109,7 @@ fn a_read_needs_the_driver_only_if_the_client_has_received_something() {
 #[test]
 fn a_read_after_a_reconnect_waits_for_the_reload() {
     for expires in [false, true] {
-        with_each(&all_readers(), async |env, reader, _| {
+        with_each(async |env, reader, _| {
             env.limit_replies_per_second(10);
             env.while_disconnected(async {
                 env.other_client.set_data("/t/n", b"1").await.unwrap();
@@ -134,7 +127,7 @@ fn a_read_after_a_reconnect_waits_for_the_reload() {
 
 #[test]
 fn synced_waits_through_an_outage() {
-    with_each(&CACHES, async |env, reader, _| {
+    with_each(async |env, reader, _| {
         env.cut_network();
         env.sleep_ms(1).await;
         env.other_client.set_data("/t/n", b"1").await.unwrap();
@@ -146,23 +139,10 @@ fn synced_waits_through_an_outage() {
     });
 }
 
-#[test]
-fn ready_returns_at_once_in_an_outage_if_no_read_was_pending() {
-    with_each(&VALUES, async |env, reader, _| {
-        env.cut_network();
-
-        // Also once the client presumes that its session is lost.
-        for millis in [1, 12_000, 60_000] {
-            env.sleep_ms(millis).await;
-            assert_eq!(env.timeout_ms(1, reader.read()).await, Some(Ok("0".into())), "after {millis} ms");
-        }
-    });
-}
-
 /// The old view would lack a write that the client has confirmed.
 #[test]
-fn ready_waits_through_a_short_outage_if_a_read_was_pending() {
-    with_each(&VALUES, async |env, reader, _| {
+fn synced_waits_through_a_short_outage_if_a_read_was_pending() {
+    with_each(async |env, reader, _| {
         env.set_fault_filter(|_, request| (request.op == OpCode::GetData).then_some(Fault::StopAnswering));
         env.client.set_data("/t/n", b"1").await.unwrap();
         env.sleep_ms(1).await;
@@ -178,40 +158,24 @@ fn ready_waits_through_a_short_outage_if_a_read_was_pending() {
 }
 
 #[test]
-fn ready_stops_waiting_for_a_pending_read_once_the_session_is_presumed_lost() {
-    with_each(&VALUES, async |env, reader, _| {
-        env.set_fault_filter(|_, request| (request.op == OpCode::GetData).then_some(Fault::StopAnswering));
-        env.client.set_data("/t/n", b"1").await.unwrap();
-        env.sleep_ms(1).await;
-        env.cut_network();
-
-        assert_eq!(reader.read().await.unwrap(), "0");
-
-        assert_eq!(env.client.state(), State::PresumedLost);
-        assert_eq!(env.timeout_ms(1, reader.read()).await, Some(Ok("0".into())));
-    });
-}
-
-#[test]
-fn ready_returns_the_last_view_after_a_later_refusal_and_after_the_end_of_the_client() {
-    with_each(&VALUES, async |env, reader, _| {
+fn synced_fails_after_a_later_refusal_and_after_the_end_of_the_client() {
+    with_each(async |env, reader, _| {
         env.while_disconnected(async {
-            env.forbid("/t", Perms::READ).await;
-            if matches!(reader, Reader::Value(_)) {
-                env.forbid("/t/n", Perms::READ).await;
-            }
+            let is_single_node = matches!(reader, Reader::Node(_) | Reader::Value(_));
+            env.forbid(if is_single_node { "/t/n" } else { "/t" }, Perms::READ).await;
         })
         .await;
         env.wait_for_retries().await;
-        assert_eq!(reader.read().await.unwrap(), "0");
-
+        assert_eq!(reader.read().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+    });
+    with_each(async |env, reader, _| {
         env.client.close().await.unwrap();
-        assert_eq!(reader.read().await.unwrap(), "0");
+        assert!(matches!(reader.read().await.unwrap_err().kind(), ErrorKind::Ended { .. }));
     });
 }
 
 #[test]
-fn a_subscriber_is_ready_with_the_release_that_its_client_has_published() {
+fn a_subscriber_is_synced_with_the_release_that_its_client_has_published() {
     run(async |env| {
         let releases = ConfigReleases::new(&env.client, "/config", RawSettings).unwrap();
         let followed = releases.follow().unwrap();
@@ -219,11 +183,16 @@ fn a_subscriber_is_ready_with_the_release_that_its_client_has_published() {
 
         for value in ["first", "second", "third"] {
             releases.publish(&settings(value)).await.unwrap();
-            assert_eq!(followed.ready().await.unwrap().value(), Some(&settings(value)));
+            assert_eq!(followed.synced().await.unwrap().value(), Some(&settings(value)));
         }
 
         env.wait_for_retries().await;
-        let in_outage = env.while_disconnected(env.timeout_ms(1, followed.ready())).await;
-        assert!(in_outage.unwrap().unwrap().is_stale());
+        let in_outage = env
+            .while_disconnected(async {
+                env.sleep_ms(1).await;
+                env.timeout_ms(60_000, followed.synced()).await
+            })
+            .await;
+        assert!(in_outage.is_none());
     });
 }

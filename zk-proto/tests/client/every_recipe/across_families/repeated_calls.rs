@@ -32,14 +32,14 @@ fn bind<R: 'static, T>(recipe: R, method: impl AsyncFn(&R) -> Result<T, Error> +
 fn with_each_denied_recipe(script: impl AsyncFn(&TestEnv, &str, Call)) {
     type Start = fn(&Client) -> Call;
     let follow_release: Start = |client| {
-        bind(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::ready)
+        bind(ConfigReleases::new(client, "/t", RawSettings).unwrap().follow().unwrap(), FollowedRelease::synced)
     };
     let recipes: [(&str, Start); 7] = [
         ("/t", |client| bind(TreeCache::new(client, "/t").unwrap(), TreeCache::synced)),
         ("/t", |client| bind(ChildrenCache::new(client, "/t").unwrap(), ChildrenCache::synced)),
         ("/t", |client| bind(Group::new(client, "/t").unwrap().members().unwrap(), Members::synced)),
-        ("/t", |client| bind(SharedMap::new(client, "/t", Utf8).unwrap(), SharedMap::ready)),
-        ("/t", |client| bind(SharedValue::new(client, "/t", Utf8).unwrap(), SharedValue::ready)),
+        ("/t", |client| bind(SharedMap::new(client, "/t", Utf8).unwrap(), SharedMap::synced)),
+        ("/t", |client| bind(SharedValue::new(client, "/t", Utf8).unwrap(), SharedValue::synced)),
         ("/current", follow_release),
         ("/key", follow_release),
     ];

@@ -153,7 +153,7 @@ fn the_requests_of_waiters_and_background_tasks_have_no_limit() {
             drop(Partitioner::new(client, "/partitioner", ["p"]).unwrap().join("us").unwrap().next().await.unwrap());
             TreeCache::new(client, "/work").unwrap().synced().await.unwrap();
             // Any existing node would do for the value.
-            SharedValue::new(client, "/queue", Utf8).unwrap().ready().await.unwrap();
+            SharedValue::new(client, "/queue", Utf8).unwrap().synced().await.unwrap();
             drop((candidate, queue, work));
             env.wait_for_retries().await;
 

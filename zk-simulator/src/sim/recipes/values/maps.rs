@@ -102,8 +102,8 @@ impl Subscriber for MapSubscriber<'_> {
         self.map.current()
     }
 
-    async fn ready(&self) -> Result<Self::View, Error> {
-        self.map.ready().await
+    async fn synced(&self) -> Result<Self::View, Error> {
+        self.map.synced().await
     }
 
     async fn changed(&self, known: &Self::View) -> Result<Self::View, Error> {
@@ -151,12 +151,9 @@ impl Worker<MapScript> {
                 async || _ = self.client.set_data(&format!("{MAP}/{}", self.choose(&KEYS)), b"1").await,
                 async |freshness| match freshness {
                     Freshness::CaughtUp => map.caught_up().await,
-                    Freshness::Synced => map.ready().await,
+                    Freshness::Synced => map.synced().await,
                 },
                 |view, promise| {
-                    if view.is_stale() && (promise.allows_stale() || promise.allows_stale_after_denial(MAP)) {
-                        return;
-                    }
                     for key in KEYS {
                         let path = format!("{MAP}/{key}");
                         match view.entry(key) {

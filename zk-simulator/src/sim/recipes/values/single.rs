@@ -82,8 +82,8 @@ impl Subscriber for ValueSubscriber<'_> {
         self.value.current()
     }
 
-    async fn ready(&self) -> Result<Self::View, Error> {
-        self.value.ready().await
+    async fn synced(&self) -> Result<Self::View, Error> {
+        self.value.synced().await
     }
 
     async fn changed(&self, known: &Self::View) -> Result<Self::View, Error> {
@@ -124,12 +124,9 @@ impl Worker<ValueScript> {
                 async || _ = self.client.set_data(path, b"1").await,
                 async |freshness| match freshness {
                     Freshness::CaughtUp => unless_rejected(value.caught_up().await),
-                    Freshness::Synced => unless_rejected(value.ready().await),
+                    Freshness::Synced => unless_rejected(value.synced().await),
                 },
                 |view, promise| match view {
-                    Some(view) if view.is_stale() && promise.allows_stale() => {}
-                    // A rejection does not say whether it is stale.
-                    None if promise.allows_stale() => {}
                     Some(view) => promise.check(path, view.set_by()),
                     None => promise.check_with(path, true, is_invalid),
                 },

@@ -22,8 +22,9 @@ fn map(client: &Client, path: &str) -> Strings {
 }
 
 async fn wait_for_view(map: &Strings, is_met: impl FnMut(&View) -> bool) -> View {
-    wait_for_snapshot(with_timeout(map.ready()).await.unwrap(), async |view| map.changed(view).await.unwrap(), is_met)
-        .await
+    // Only `current` has the last good value if the data is rejected.
+    with_timeout(map.synced()).await.unwrap();
+    wait_for_snapshot(map.current().unwrap(), async |view| map.changed(view).await.unwrap(), is_met).await
 }
 
 /// Waits until the map shows these entries, and is not stale.
@@ -44,7 +45,7 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
     let two = context.client().await;
     let first = map(&one, "/settings");
     let second = map(&two, "/settings");
-    let view = with_timeout(first.ready()).await.unwrap();
+    let view = with_timeout(first.synced()).await.unwrap();
     assert_eq!(view.entries().count(), 0);
     assert!(!view.is_stale());
 
@@ -72,7 +73,7 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
 pub async fn an_entry_is_set_only_if_it_is_unchanged_since_it_was_read(context: TestContext) {
     let client = context.client().await;
     let map = map(&client, "/settings");
-    let empty = with_timeout(map.ready()).await.unwrap();
+    let empty = with_timeout(map.synced()).await.unwrap();
     with_timeout(map.compare_and_set(&empty, "a/b", &"1".into())).await.unwrap();
     assert_not_applied(with_timeout(map.compare_and_set(&empty, "a/b", &"2".into())).await, ErrorKind::Declined);
     // The node of "a" exists now, but only as the parent of "a/b". The entry still counts as
@@ -173,7 +174,7 @@ pub async fn whichever_reply_is_lost_an_entry_is_set_once(context: TestContext) 
     losing_replies(&context, async |client, path, _| {
         // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let map = map(&client, &format!("{path}/map")).unique_writes();
-        let empty = with_timeout(map.ready()).await.unwrap();
+        let empty = with_timeout(map.synced()).await.unwrap();
         with_timeout(map.compare_and_set(&empty, "a/b", &"one".into())).await.unwrap();
         let one = wait_for_entries(&map, &[("a/b", "one")]).await;
         with_timeout(map.compare_and_set(&one, "a/b", &"two".into())).await.unwrap();

@@ -20,7 +20,9 @@ async fn wait_for_release<T: Send + Sync + 'static>(
     subscriber: &FollowedRelease<T>,
     is_met: impl FnMut(&ReleaseView<T>) -> bool,
 ) -> ReleaseView<T> {
-    let loaded = with_timeout(subscriber.ready()).await.unwrap();
+    // Only `current` has the last good value if the data is rejected.
+    _ = with_timeout(subscriber.synced()).await;
+    let loaded = subscriber.current().unwrap();
     wait_for_snapshot(loaded, async |view| subscriber.changed(view).await.unwrap(), is_met).await
 }
 
@@ -46,7 +48,7 @@ pub async fn all_followers_see_a_release_as_a_whole(context: TestContext) {
     let two = context.client().await;
     let publisher = raw_releases(&one, "/config");
     let subscriber = raw_releases(&two, "/config").follow().unwrap();
-    assert!(with_timeout(subscriber.ready()).await.unwrap().value().is_none());
+    assert!(with_timeout(subscriber.synced()).await.unwrap().value().is_none());
 
     // None of these keys is a valid node name, so the recipe must escape them.
     let unusual_keys =
@@ -192,7 +194,7 @@ pub async fn a_dropped_follower_keeps_no_watch(context: TestContext) {
     let session = client.session().unwrap();
     let releases = raw_releases(&client, "/config");
     let subscriber = releases.follow().unwrap();
-    with_timeout(subscriber.ready()).await.unwrap();
+    with_timeout(subscriber.synced()).await.unwrap();
     let clone = subscriber.clone();
     drop(subscriber);
     publish(&releases, &settings(1, "a")).await;

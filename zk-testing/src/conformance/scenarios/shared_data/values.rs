@@ -14,7 +14,9 @@ async fn wait_for_value<C: ValueCodec>(
     shared: &SharedValue<C>,
     is_met: impl FnMut(&SharedView<C::Value>) -> bool,
 ) -> SharedView<C::Value> {
-    let loaded = with_timeout(shared.ready()).await.unwrap();
+    // Only `current` has the last good value if the data is rejected.
+    _ = with_timeout(shared.synced()).await;
+    let loaded = shared.current().unwrap();
     wait_for_snapshot(loaded, async |view| shared.changed(view).await.unwrap(), is_met).await
 }
 
@@ -31,7 +33,7 @@ pub async fn the_first_initial_value_wins_and_all_clients_see_it(context: TestCo
     let two = context.client().await;
     let first = shared_count(&one, "/shared/count");
     let second = shared_count(&two, "/shared/count");
-    assert!(with_timeout(first.ready()).await.unwrap().value().is_none());
+    assert!(with_timeout(first.synced()).await.unwrap().value().is_none());
 
     assert!(with_timeout(first.set_if_missing(&7)).await.unwrap());
     assert!(!with_timeout(second.set_if_missing(&9)).await.unwrap());
@@ -68,7 +70,7 @@ pub async fn a_value_is_computed_from_the_current_one(context: TestContext) {
 pub async fn a_value_is_set_only_if_it_is_unchanged_since_it_was_read(context: TestContext) {
     let client = context.client().await;
     let shared = shared_count(&client, "/shared");
-    let empty = with_timeout(shared.ready()).await.unwrap();
+    let empty = with_timeout(shared.synced()).await.unwrap();
     with_timeout(shared.compare_and_set(&empty, &1)).await.unwrap();
     let view = wait_for_value(&shared, has_value(1)).await;
 
@@ -121,7 +123,7 @@ pub async fn whichever_reply_is_lost_a_value_is_set_once(context: TestContext) {
     losing_replies(&context, async |client, path, _lost_write_index| {
         // `unique_writes` lets the client recognize its own write by the data, after a lost reply.
         let shared = SharedValue::new(&client, &format!("{path}/value"), Utf8).unwrap().unique_writes();
-        let empty = with_timeout(shared.ready()).await.unwrap();
+        let empty = with_timeout(shared.synced()).await.unwrap();
         with_timeout(shared.compare_and_set(&empty, &"one".into())).await.unwrap();
         let one = wait_for_value(&shared, has_value("one".into())).await;
         with_timeout(shared.compare_and_set(&one, &"two".into())).await.unwrap();
