@@ -101,6 +101,7 @@
 //! | create a path, or delete a tree | [`ensure_path`](recipes::ensure_path), [`delete_recursive`](recipes::delete_recursive) |
 //! | count | [`AtomicNumber`](recipes::AtomicNumber) |
 //! | take turns | [`Lock`](recipes::Lock), [`RwLock`](recipes::RwLock), [`Semaphore`](recipes::Semaphore) |
+//! | run a job in one process, periodically or once | [`run_every`](recipes::run_every), [`run_once`](recipes::run_once) |
 //! | elect a leader | [`LeaderLatch`](recipes::LeaderLatch) |
 //! | register a process, and find the others | [`Group`](recipes::Group), [`KeptNode`](recipes::KeptNode), `recipes::discovery` |
 //! | hand out jobs | [`WorkQueue`](recipes::WorkQueue) |

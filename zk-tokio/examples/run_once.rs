@@ -2,50 +2,23 @@
 
 //! Run a migration once.
 
-use std::{env, error::Error, time::Duration};
+use std::{env, error::Error};
 
-use zk_tokio::{Client, ErrorCode, path, recipes::Lock};
+use zk_tokio::recipes::{LockGuard, run_once};
 
-pub(crate) type BoxError = Box<dyn Error + Send + Sync>;
-
-async fn migrate() -> Result<(), BoxError> {
-    // Your work goes here. A lost lock drops this future, which does not stop spawned tasks or
-    // child processes. If the work blocks, replace `run` with `run_blocking`.
+pub(crate) async fn migrate(_held: &LockGuard) -> Result<(), Box<dyn Error>> {
+    // Your work goes here. If it blocks or starts a process, use `held.run_blocking`.
     println!("migrating");
     Ok(())
 }
 
-/// Runs `work`, unless a replica has completed it. After an error, call this again.
-pub(crate) async fn run_once(
-    client: &Client,
-    at: &str,
-    work: impl Future<Output = Result<(), BoxError>>,
-) -> Result<(), BoxError> {
-    // The lock is beside the marker, so their parent exists while the lock is held.
-    let (lock, marker) = (path::join(at, "lock"), path::join(at, "done"));
-    let held = Lock::new(client, &lock)?.acquire().await?;
-    // Only a read after the acquire is sure to show the previous holder's marker.
-    if client.exists(&marker).await?.is_none() {
-        held.run(work).await??;
-        // Keep the lock until the marker exists, or the next holder would repeat the work.
-        while let Err(error) = held.transaction().create(&marker, b"").await {
-            match error.code() {
-                Some(ErrorCode::NodeExists) => break, // only the reply was lost
-                _ if error.is_transient() => client.sleep(Duration::from_millis(100)).await?,
-                _ => return Err(error.into()),
-            }
-        }
-    }
-    Ok(held.release().await?)
-}
-
 #[tokio::main]
-async fn main() -> Result<(), BoxError> {
+async fn main() -> Result<(), Box<dyn Error>> {
     tracing_subscriber::fmt().with_writer(std::io::stderr).init();
     let servers = env::var("ZK_SERVERS").unwrap_or("127.0.0.1:2181".into());
     let client = zk_tokio::connect(&servers).await?;
-    let result = run_once(&client, "/search/migrations/7", migrate()).await;
-    result.and(client.close().await.map_err(Into::into))?;
+    let migration = run_once(&client, "/search/migrations/7", migrate);
+    client.run_until(std::future::pending::<()>(), migration).await?;
     println!("migration 7 is done");
     Ok(())
 }

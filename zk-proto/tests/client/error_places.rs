@@ -108,6 +108,8 @@ refused! { locks_and_barriers_name_their_operation_and_path |c|
     "Lock::contenders" A, {} Lock::new(c, A).unwrap().contenders();
     "Lock::participants" A, {} Lock::new(c, A).unwrap().participants();
     "LockGuard::release" &node, { let guard = lock(c).await; let node = guard.path().to_owned(); } guard.release();
+    "run_every" A, {} run_every(c, A, SECOND, async |_| Ok::<_, Error>(()));
+    "run_once" A, {} run_once(c, A, async |_| Ok::<_, Error>(()));
     "revoke" A, {} revoke(c, A);
     "RwLock::read" A, {} RwLock::new(c, A).unwrap().read();
     "RwLock::read_now" A, {} RwLock::new(c, A).unwrap().read_now();

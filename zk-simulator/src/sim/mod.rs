@@ -154,8 +154,8 @@ pub use names::expected;
 pub use oracle::{Change, Deed, Life, NodeState, Oracle};
 pub use recipes::{
     Barriers, ChildrenCaching, Closes, Deletions, Elections, Groups, Holders, IdempotentWrites, KeptNodes, Load, Locks,
-    Maps, MultiLocks, NodeCaching, Numbers, Partitions, Publishing, Queues, RwLocks, Semaphores, Services, Sizes,
-    TimeLeases, TreeCaching, Values, WorkQueues,
+    Maps, MultiLocks, NodeCaching, Numbers, Partitions, PeriodicJobs, Publishing, Queues, RwLocks, Semaphores,
+    Services, Sizes, TimeLeases, TreeCaching, Values, WorkQueues,
 };
 pub use report::{Coverage, Failure, Report, Violation};
 pub use shrink::shrink;

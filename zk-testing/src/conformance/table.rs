@@ -233,6 +233,11 @@ define_scenarios! {
         a_closure_waits_for_calls_and_a_loss_ends_its_sleep,
         a_leader_stores_its_progress_while_its_client_closes,
     }
+    jobs: Recipe {
+        each_period_succeeds_once_and_a_failed_attempt_is_retried,
+        a_single_job_runs_in_one_client_while_the_others_wait,
+        a_single_job_runs_once_whichever_reply_is_lost needs [ResumableSessions],
+    }
     elections: Recipe {
         candidates_lead_in_order_of_arrival,
         a_lost_connection_ends_a_term_and_keeps_its_node needs [ResumableSessions],

@@ -181,6 +181,8 @@ const OUTSIDE_METHODS_MACRO: &[(&str, &str)] = &[
     ("", "delete_recursive"),
     ("", "ensure_path"),
     ("", "revoke"),
+    ("", "run_every"),
+    ("", "run_once"),
     ("", "update"),
     ("", "try_update"),
     ("", "transact_owned"),
@@ -196,6 +198,9 @@ fn other_tasks() {
     spawn(async {
         let (client, path, paths) = any::<(Client, String, Vec<String>)>();
         client.upsert(&path, &path).await;
+        run_once(&client, &path, async |held| held.transaction().create(&path, &path).await.map(drop)).await;
+        let job = async |turn: &Turn| turn.held().transaction().create(&path, &path).await.map(drop);
+        client.run_until(client.ended(), run_every(&client, &path, any(), job)).await;
         client.create(&path, &path).parents().await;
         client.create(&path, &path).protected().await;
         client.create(&path, &path).parents().protected().await;

@@ -82,6 +82,7 @@ fn allowed_roots(name: &str) -> &'static [&'static str] {
         "write_batcher" => &["/a0"],
         // Options that need a sibling node.
         "exact_queue" | "exact_puts" => &["/a", "/a-receipts"],
+        "periodic_job" => &["/a", "/a-lock"],
         "queue_in_turn" => &["/a", "/a-turn"],
         "exact_number" | "exact_updates" => &["/a", "/a-ops"],
         // Layouts of other libraries. In Curator's, claim nodes cannot be children of the queue.

@@ -469,8 +469,23 @@ recipes! {
         mark_unconfirmed(batcher.write(Op::create(format!("/a{number}"), b"")).await)
     }));
     upserts: Recipe::OneShot(|client| calls(client.clone(), async |client| mark_unconfirmed(client.upsert("/a/b", "text").await)));
+    periodic_job: Recipe::OneShot(|client| calls(client.clone(), run_one_period));
+    single_job: Recipe::OneShot(|client| calls(client.clone(), async |client| run_once(client, "/a", async |_| Ok(())).await));
     protected_create: Recipe::OneShot(|client| calls(client.clone(), create_protected_and_delete));
     trees: Recipe::OneShot(|client| calls(client.clone(), rebuild_and_walk_tree));
+}
+
+/// Stops `run_every` as soon as its job has returned, as a signal would.
+async fn run_one_period(client: &Client) -> Fallible {
+    let has_run = Cell::new(false);
+    let job = async |_: &Turn| {
+        has_run.set(true);
+        Ok::<_, Error>(())
+    };
+    let periods = async { discard_value(run_every(client, "/a", SECOND, job).await) };
+    // Needs no waker, because `or` polls it right after `periods`.
+    let stop = std::future::poll_fn(|_| if has_run.get() { Poll::Ready(Ok(())) } else { Poll::Pending });
+    smol::future::or(periods, stop).await
 }
 
 fn increasing_id_calls(client: &Client) -> Calls {

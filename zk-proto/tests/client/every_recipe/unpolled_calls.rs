@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The one-shot recipes whose calls hold a lock. That of `id_allocator` is the test's own mutex.
-const CALLS_WITH_A_LOCK: [&str; 3] = ["time_lease", "multi_time_lease", "id_allocator"];
+const CALLS_WITH_A_LOCK: [&str; 5] = ["time_lease", "multi_time_lease", "periodic_job", "single_job", "id_allocator"];
 
 /// The recipes whose puts find a parent missing, and so need a second attempt.
 const PUTS_WITH_A_RETRY: [&str; 3] = ["exact_puts", "exact_queue", "full_queue"];

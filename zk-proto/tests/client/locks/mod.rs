@@ -42,6 +42,8 @@ mod not_acquired;
 mod outages;
 #[cfg(feature = "test-hooks")]
 mod overload;
+#[cfg(feature = "test-hooks")]
+mod periodic_jobs;
 mod quorum_proofs;
 mod read_only_servers;
 mod refusals;
@@ -52,6 +54,8 @@ mod restores;
 mod semaphore_maximum;
 #[cfg(feature = "test-hooks")]
 mod silent_servers;
+#[cfg(feature = "test-hooks")]
+mod single_jobs;
 mod stay_in_session;
 mod tries;
 mod withheld_events;

@@ -61,6 +61,7 @@ mod kept;
 mod load;
 mod numbers;
 mod partitions;
+mod periodic_jobs;
 mod queues;
 mod registry;
 mod releases;
@@ -82,6 +83,7 @@ pub use kept::{Groups, KeptNodes, Services};
 pub use load::Load;
 pub use numbers::Numbers;
 pub use partitions::Partitions;
+pub use periodic_jobs::PeriodicJobs;
 pub use queues::{Closes, Queues, WorkQueues};
 pub use releases::Publishing;
 pub use sizes::Sizes;
@@ -108,6 +110,7 @@ pub(super) const ALL: &[&dyn Workload] = &[
     &NodeCaching,
     &Numbers,
     &Partitions,
+    &PeriodicJobs,
     &Queues,
     &Publishing,
     &RwLocks,

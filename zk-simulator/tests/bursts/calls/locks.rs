@@ -28,6 +28,7 @@ pub(super) fn add(table: &mut Table) {
         Ok(Semaphore::new(&target.client, &target.path, Maximum::Node(maximum_path.into()))?)
     });
     time_leases(table);
+    single_jobs(table);
     barriers(table);
 }
 
@@ -115,6 +116,12 @@ fn semaphore(
 
 /// A time lease is a record that a `Lock` protects. Every call waits for that lock, even
 /// `obtain_now` and `give_up`, so they grow as `Lock::acquire` does.
+fn single_jobs(table: &mut Table) {
+    table.recipe("jobs", async |target| Ok(target)).burst("run_once", &[Separate(NodePerCall)], async |target, _| {
+        run_once(&target.client, &target.path, async |_| Fallible::Ok(())).await
+    });
+}
+
 fn time_leases(table: &mut Table) {
     table
         .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))

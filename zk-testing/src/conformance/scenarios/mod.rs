@@ -63,6 +63,7 @@ mod coordination {
     // Sequence numbers that reach `i32::MAX`.
     pub mod ceiling;
     pub mod elections;
+    pub mod jobs;
     pub mod lock_costs;
     pub mod locks;
     pub mod multi_locks;

@@ -1,8 +1,7 @@
-//! The examples `leader` and `once_per_period`, with a step that blocks a thread.
+//! The example `leader`, with a step that blocks a thread.
 //!
-//! A step blocks until the test finishes it. Virtual time does not advance by itself during
-//! `spawn_blocking`, so the tests call [`advance_secs`]. A test that ends with `process::exit` runs
-//! in a child process.
+//! A step blocks until the test finishes it, and the tests move virtual time with [`advance_secs`].
+//! A test that ends with `process::exit` runs in a child process.
 
 use std::{
     cell::Cell,
@@ -17,26 +16,15 @@ use std::{
 
 use tokio::{
     sync::{Notify, oneshot},
-    task::spawn_blocking,
     time::{self, Instant},
 };
 use zk_testing::tokio::Cluster;
 use zk_tokio::{code::OpCode, recipes::Hold};
 
-use super::examples::{leader, once_per_period};
-use crate::support::cluster::{child_count, cluster_with_latency, node_text};
+use super::examples::leader;
+use crate::support::cluster::{child_count, cluster_with_latency};
 
-#[derive(Clone, Copy, Debug)]
-enum Example {
-    Leader,
-    OncePerPeriod,
-}
-
-impl Example {
-    const ALL: [Self; 2] = [Self::Leader, Self::OncePerPeriod];
-}
-
-/// One instance of an example.
+/// One instance of the example.
 #[derive(Default)]
 struct Host {
     signal: Arc<Notify>,
@@ -45,14 +33,9 @@ struct Host {
 }
 
 impl Host {
-    /// Takes the place of the example's `main`. Period 10 begins at `start`, and period 20 ten
-    /// seconds later.
-    async fn run(&self, example: Example, cluster: &Cluster, start: Instant) {
-        let result = match example {
-            Example::Leader => self.run_leader(cluster).await,
-            Example::OncePerPeriod => self.run_once_per_period(cluster, start).await,
-        };
-        if let Err(error) = result {
+    /// Takes the place of the example's `main`.
+    async fn run(&self, cluster: &Cluster) {
+        if let Err(error) = self.run_leader(cluster).await {
             assert!(env::var_os(CHILD).is_some(), "{error}");
             eprintln!("{:?}", error.kind());
             process::exit(1);
@@ -65,19 +48,6 @@ impl Host {
         let steps = self.steps.clone();
         let step = Box::leak(Box::new(move |hold: &Hold| steps.end(hold.wait(steps.begin()))));
         client.run_until(self.signal.notified(), leader::run(&client, step)).await
-    }
-
-    async fn run_once_per_period(&self, cluster: &Cluster, start: Instant) -> Result<(), zk_tokio::Error> {
-        let client = cluster.connect().await?;
-        let signal = self.signal.clone();
-        let stop = once_per_period::stop_on(async move { signal.notified().await });
-        let period = || (start.elapsed().as_secs() / 10 + 1) * 10;
-        let job = async |_| {
-            let result = self.steps.begin();
-            Ok(self.steps.end(spawn_blocking(|| result.blocking_recv()).await?)?)
-        };
-        let result = once_per_period::run(&client, stop, period, job).await;
-        result.and(client.close().await)
     }
 
     /// Lets the running step return `result`, and waits for its thread.
@@ -153,17 +123,16 @@ async fn advance_secs(seconds: u64) {
 
 /// Runs `test` 2 s after the start, when the first host is in its first step and the second waits.
 #[tokio::main(flavor = "current_thread", start_paused = true)]
-async fn during_a_step(example: Example, test: impl AsyncFnOnce(&Deployment)) {
+async fn during_a_step(test: impl AsyncFnOnce(&Deployment)) {
     let hosts = Deployment { cluster: cluster_with_latency(), first: Host::default(), second: Host::default() };
-    let start = Instant::now();
-    let first = hosts.first.run(example, &hosts.cluster, start);
+    let first = hosts.first.run(&hosts.cluster);
     let second = async {
         time::sleep(Duration::from_secs(1)).await;
-        hosts.second.run(example, &hosts.cluster, start).await;
+        hosts.second.run(&hosts.cluster).await;
     };
     let test = async {
         advance_secs(2).await;
-        assert_eq!(hosts.steps_begun(), [1, 0], "{example:?}");
+        assert_eq!(hosts.steps_begun(), [1, 0]);
         test(&hosts).await;
     };
     tokio::select! {
@@ -174,9 +143,9 @@ async fn during_a_step(example: Example, test: impl AsyncFnOnce(&Deployment)) {
 }
 
 /// Reruns the test `name` in a child process, which runs `test` and must exit with `message`.
-fn assert_exits(name: &str, message: &str, example: Example, test: impl AsyncFnOnce(&Deployment)) {
+fn assert_exits(name: &str, message: &str, test: impl AsyncFnOnce(&Deployment)) {
     if env::var_os(CHILD).is_some() {
-        return during_a_step(example, test);
+        return during_a_step(test);
     }
 
     let output =
@@ -189,52 +158,34 @@ fn assert_exits(name: &str, message: &str, example: Example, test: impl AsyncFnO
 
 #[test]
 fn after_a_signal_a_host_finishes_its_step_and_then_hands_over() {
-    for example in Example::ALL {
-        during_a_step(example, async |hosts| {
-            hosts.first.signal.notify_one();
-            advance_secs(7).await;
-            assert!(!hosts.first.has_stopped.get(), "{example:?}");
-            assert_eq!(hosts.steps_begun(), [1, 0], "{example:?}");
-
-            hosts.first.finish_step(Ok(())).await;
-            advance_secs(3).await;
-
-            assert!(hosts.first.has_stopped.get(), "{example:?}");
-            assert_eq!(hosts.steps_begun(), [1, 1], "{example:?}");
-        });
-    }
-}
-
-#[test]
-fn a_signal_does_not_lose_the_running_period() {
-    during_a_step(Example::OncePerPeriod, async |hosts| {
+    during_a_step(async |hosts| {
         hosts.first.signal.notify_one();
-        advance_secs(1).await;
+        advance_secs(7).await;
         assert!(!hosts.first.has_stopped.get());
+        assert_eq!(hosts.steps_begun(), [1, 0]);
 
         hosts.first.finish_step(Ok(())).await;
-        advance_secs(1).await;
+        advance_secs(3).await;
 
-        assert_eq!(node_text(&hosts.cluster, "/search/report").as_deref(), Some("10 done"));
+        assert!(hosts.first.has_stopped.get());
+        assert_eq!(hosts.steps_begun(), [1, 1]);
     });
 }
 
 #[test]
 fn a_waiting_host_stops_at_once() {
-    for example in Example::ALL {
-        during_a_step(example, async |hosts| {
-            hosts.second.signal.notify_one();
-            advance_secs(1).await;
+    during_a_step(async |hosts| {
+        hosts.second.signal.notify_one();
+        advance_secs(1).await;
 
-            assert!(hosts.second.has_stopped.get(), "{example:?}");
-            assert_eq!(hosts.steps_begun(), [1, 0], "{example:?}");
-        });
-    }
+        assert!(hosts.second.has_stopped.get());
+        assert_eq!(hosts.steps_begun(), [1, 0]);
+    });
 }
 
 #[test]
 fn a_leader_keeps_its_step_and_its_term_through_a_restart() {
-    during_a_step(Example::Leader, async |hosts| {
+    during_a_step(async |hosts| {
         hosts.cluster.refuse_connections(true);
         hosts.cluster.restart();
         advance_secs(4).await;
@@ -250,7 +201,7 @@ fn a_leader_keeps_its_step_and_its_term_through_a_restart() {
 
 #[test]
 fn a_leader_begins_no_step_during_an_outage() {
-    during_a_step(Example::Leader, async |hosts| {
+    during_a_step(async |hosts| {
         hosts.first.finish_step(Ok(())).await;
 
         hosts.cluster.refuse_connections(true);
@@ -263,7 +214,7 @@ fn a_leader_begins_no_step_during_an_outage() {
 
 #[test]
 fn a_leader_whose_step_fails_hands_over() {
-    during_a_step(Example::Leader, async |hosts| {
+    during_a_step(async |hosts| {
         hosts.first.finish_step(Err(io::Error::other("broken"))).await;
         advance_secs(3).await;
 
@@ -274,7 +225,7 @@ fn a_leader_whose_step_fails_hands_over() {
 
 #[test]
 fn a_leader_that_expires_between_two_steps_exits() {
-    assert_exits("a_leader_that_expires_between", "no longer leading", Example::Leader, async |hosts| {
+    assert_exits("a_leader_that_expires_between", "no longer leading", async |hosts| {
         hosts.first.finish_step(Ok(())).await;
 
         println!("{EXIT_IS_DUE}");
@@ -285,7 +236,7 @@ fn a_leader_that_expires_between_two_steps_exits() {
 
 #[test]
 fn a_leader_that_is_cut_off_in_a_step_exits_within_the_session_timeout() {
-    assert_exits("a_leader_that_is_cut_off_in_a_step", "no longer leading", Example::Leader, async |hosts| {
+    assert_exits("a_leader_that_is_cut_off_in_a_step", "no longer leading", async |hosts| {
         hosts.cluster.pause();
 
         hosts.expect_exit_within(10).await;
@@ -294,28 +245,7 @@ fn a_leader_that_is_cut_off_in_a_step_exits_within_the_session_timeout() {
 
 #[test]
 fn a_leader_whose_step_hangs_exits_20_s_after_a_signal() {
-    assert_exits("a_leader_whose_step_hangs", "CloseIncomplete", Example::Leader, async |hosts| {
-        hosts.first.signal.notify_one();
-        advance_secs(19).await;
-
-        hosts.expect_exit_within(2).await;
-    });
-}
-
-#[test]
-fn a_host_whose_job_hangs_exits_after_a_period() {
-    assert_exits("a_host_whose_job_hangs", "the job of 10 takes too long", Example::OncePerPeriod, async |hosts| {
-        advance_secs(7).await;
-
-        hosts.expect_exit_within(2).await;
-    });
-}
-
-#[test]
-fn a_host_that_cannot_record_its_job_exits_20_s_after_a_signal() {
-    assert_exits("a_host_that_cannot_record", "could not stop in time", Example::OncePerPeriod, async |hosts| {
-        hosts.cluster.pause();
-        hosts.first.finish_step(Ok(())).await;
+    assert_exits("a_leader_whose_step_hangs", "CloseIncomplete", async |hosts| {
         hosts.first.signal.notify_one();
         advance_secs(19).await;
 
@@ -324,22 +254,11 @@ fn a_host_that_cannot_record_its_job_exits_20_s_after_a_signal() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn both_loops_can_run_in_a_spawned_task() {
-    async fn job(_period: u64) -> Result<(), Box<dyn std::error::Error>> {
-        Ok(())
-    }
-    let cluster = Cluster::new();
-    let client = cluster.connect().await.unwrap();
-    let signal = || time::sleep(Duration::from_secs(2));
+async fn the_loop_can_run_in_a_spawned_task() {
+    let client = Cluster::new().connect().await.unwrap();
+    let signal = time::sleep(Duration::from_secs(2));
 
-    let task = tokio::spawn(async move {
-        tokio::select! {
-            failed = leader::run(&client, &|_| Ok(())) => failed?,
-            () = signal() => {}
-        }
-        once_per_period::run(&client, once_per_period::stop_on(signal()), || 10, job).await
-    });
+    let task = tokio::spawn(async move { client.run_until(signal, leader::run(&client, &|_| Ok(()))).await });
 
     assert_eq!(task.await.unwrap(), Ok(()));
-    assert_eq!(node_text(&cluster, "/search/report").as_deref(), Some("10 done"));
 }

@@ -4,9 +4,7 @@
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod blocking_steps;
-mod migration;
 mod outages;
-mod periodic_job;
 
 // Cargo cannot link a test against examples, so this includes their source.
 #[path = "../../../examples"]
