@@ -85,7 +85,8 @@ pub enum ErrorKind {
     /// The call's time limit has passed.
     #[error("no reply in time; {sent}")]
     TimedOut {
-        /// Whether the server may have seen the request.
+        /// Whether the server may have seen the request. For an acquire with a time limit, this is
+        /// [`Sent::No`], because the client deletes any node that the call has created.
         sent: Sent,
     },
     /// The call was [bound to a session](crate::client::Call::in_session), and a new session has
@@ -169,7 +170,7 @@ pub enum ErrorKind {
     ConnectString(Box<ConnectStringError>),
     /// The stored data is not what the recipe or its codec expects, or a codec cannot encode a
     /// value. Nothing was applied.
-    #[error("invalid value: {0}")]
+    #[error("{0}")]
     NotAValue(Box<str>),
     /// The request itself appears to cause disconnects, so the client has stopped resending it. A
     /// retry will probably cause more disconnects, and may exhaust the memory of servers.
@@ -354,7 +355,7 @@ fn too_large_reason(bytes: usize, limit: usize) -> &'static str {
     "a size at which servers keep closing the connection: their `jute.maxbuffer` may be below `send_frame_bytes`,"
 }
 
-fn loss_hint(end: End) -> &'static str {
+pub(super) fn loss_hint(end: End) -> &'static str {
     match end {
         End::Closed | End::AuthFailed => "",
         End::Expired | End::Rejected => "; `Client::last_loss` returns the cause",

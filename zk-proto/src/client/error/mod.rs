@@ -27,7 +27,7 @@ const UNKNOWN_OUTCOME: &str = "outcome unknown: the write may have been applied"
 ///
 /// ```text
 /// getData "/jobs/7" below the chroot "/app": no such node
-/// Lock::acquire "/locks/a": create "/locks/a/_c_…-lock-": not authorized
+/// Lock::acquire "/locks/a": create "/locks/a/_c_…-lock-": permission missing; check the ACL and the password
 /// ```
 ///
 /// * Before you retry a write, ask [`is_certainly_not_applied`](Self::is_certainly_not_applied).
@@ -342,7 +342,17 @@ impl Error {
         if let Some(message) = message {
             return f.write_str(message);
         }
-        let Some(Place { operation: Operation::Request(op), .. }) = request else { return write!(f, "{kind}") };
+        if matches!(kind, ErrorKind::Server(_) | ErrorKind::Multi(_)) && self.code() == Some(ErrorCode::NoAuth) {
+            // A server accepts any `digest` password, so a wrong one shows only here.
+            return write!(f, "{kind}; check the ACL and the password");
+        }
+        let Some(Place { operation: Operation::Request(op), .. }) = request else {
+            return match kind {
+                // The caller has waited for something, and may have had no request to send.
+                ErrorKind::Ended { end, sent: Sent::No } => write!(f, "session {end}{}", kind::loss_hint(*end)),
+                _ => write!(f, "{kind}"),
+            };
+        };
         match (kind, op) {
             (ErrorKind::Server(code @ ErrorCode::Unimplemented), _) => write!(f, "{code} ({})", op.requirement()),
             (ErrorKind::Multi(failure), _) if failure.error == ErrorCode::Unimplemented => {
@@ -523,8 +533,8 @@ mod tests {
     fn the_message_mentions_last_loss_after_expiry_but_not_after_close() {
         let message = |end| Error::from(ErrorKind::Ended { end, sent: Sent::No }).to_string();
 
-        let expected = "session expired; the request was not sent; `Client::last_loss` returns the cause";
+        let expected = "session expired; `Client::last_loss` returns the cause";
         assert_eq!(message(End::Expired), expected);
-        assert_eq!(message(End::Closed), "session closed; the request was not sent");
+        assert_eq!(message(End::Closed), "session closed");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::{
     client::{Client, Error, ErrorKind},
-    session::State,
+    session::{Sent, State},
 };
 
 /// Records why a server has last told one call to wait. Clones share the record. The default
@@ -45,13 +45,19 @@ impl Sighting {
             Ok(result) => return result.map(Some),
             Err(error) => error,
         };
+        if !matches!(error.kind(), ErrorKind::TimedOut { .. }) {
+            return Err(error.into());
+        }
         // After so long an outage, the rival's session may have expired too.
         let is_cut_off = matches!(client.state(), State::PresumedLost | State::Connecting);
-        match self.replace(None).filter(|_| matches!(error.kind(), ErrorKind::TimedOut { .. }) && !is_cut_off) {
-            Some(Seen::Rival) => Ok(None),
-            Some(Seen::Foreign(error)) => Err(error.into()),
-            None => Err(error.into()),
-        }
+        let message = match self.replace(None) {
+            Some(_) if is_cut_off => format!("not acquired within {limit:?}: the servers no longer answer"),
+            Some(Seen::Rival) => return Ok(None),
+            Some(Seen::Foreign(error)) => return Err(error.into()),
+            None => format!("not acquired: no server answered within {limit:?}"),
+        };
+        // The client deletes any node that `future` has created, so the call has no effect.
+        Err(Error::from(ErrorKind::TimedOut { sent: Sent::No }).with_message(message).into())
     }
 
     fn replace(&self, seen: Option<Seen>) -> Option<Seen> {

@@ -379,7 +379,7 @@ fn set_entry(data: Bytes) -> Result<Change, Error> {
     if data.is_empty() {
         let message =
             "a map cannot store a value of zero bytes; use `remove`, or a codec that writes at least one byte";
-        return Err(CodecError::new(message).into());
+        return Err(CodecError::new(message).into_write_error());
     }
     Ok(Change::Set(data))
 }
@@ -407,9 +407,9 @@ async fn run<C: ValueCodec>(
         let old_map = publisher.with(|published| published.observed.clone());
         // `None` means that any path may have changed.
         let changed_paths = previous_view.and_then(|previous| cache.changes(&previous, &view));
-        let on_rejected = |path: &str| {
+        let on_rejected = |path: &str, why: &CodecError| {
             if warnings.admit(client.driver_time(), path) {
-                Report::ValueRejected.emit(&client, path);
+                Report::ValueRejected(why.reason_for_log()).emit(&client, path);
             }
         };
         let new_map = old_map.updated(&view, changed_paths.as_deref(), &*codec, on_rejected);

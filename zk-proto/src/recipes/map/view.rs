@@ -95,7 +95,7 @@ impl<T> SharedMapView<T> {
         view: &CacheView,
         changed: Option<&[Arc<str>]>,
         codec: &C,
-        on_rejected: impl FnMut(&str),
+        on_rejected: impl FnMut(&str, &CodecError),
     ) -> Self {
         let previous = &*self.state;
         let entries = if changed.is_some() { previous.entries.clone() } else { Entries::default() };
@@ -223,7 +223,7 @@ struct EntriesBuilder<'a, C: ValueCodec, F> {
     has_changed: bool,
 }
 
-impl<C: ValueCodec, F: FnMut(&str)> EntriesBuilder<'_, C, F> {
+impl<C: ValueCodec, F: FnMut(&str, &CodecError)> EntriesBuilder<'_, C, F> {
     /// Brings the entry for `path` up to date. `node` is `None` if the node was deleted.
     fn update(&mut self, path: &str, node: Option<&Arc<CachedNode>>) {
         let Some(key) = key_of(&self.previous.root, path) else { return };
@@ -251,7 +251,7 @@ impl<C: ValueCodec, F: FnMut(&str)> EntriesBuilder<'_, C, F> {
             Ok(value) => return Slot::Entry(MapEntry { value: Arc::new(value), revision, rejected: None }),
             Err(why) => why,
         };
-        (self.on_rejected)(path);
+        (self.on_rejected)(path, &why);
         match old {
             Some(Slot::Entry(old)) => Slot::Entry(MapEntry { value: old.shared(), revision, rejected: Some(why) }),
             Some(Slot::Invalid { .. }) | None => Slot::Invalid { revision, why },

@@ -82,24 +82,45 @@ pub trait ValueCodec: Send + Sync + 'static {
 
 /// The reason why data does not contain a valid value, or why a value cannot be encoded.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
-#[error("invalid value: {0}")]
-pub struct CodecError(String);
+#[error("{why}")]
+pub struct CodecError {
+    why: String,
+    /// Whether `why` is known to quote no value, so that the client may log it.
+    is_redacted: bool,
+}
 
 impl CodecError {
     /// Creates an error with a reason.
     pub fn new(why: impl ToString) -> Self {
-        Self(why.to_string())
+        Self { why: why.to_string(), is_redacted: false }
+    }
+
+    /// Creates an error whose reason quotes no value.
+    #[cfg(feature = "json")]
+    pub(super) fn redacted(why: String) -> Self {
+        Self { why, is_redacted: true }
+    }
+
+    /// Returns the reason, unless it may quote a secret.
+    pub(in crate::recipes) fn reason_for_log(&self) -> Option<String> {
+        self.is_redacted.then(|| self.why.clone())
     }
 
     /// Turns an error of `read` into the reason for refusing a write.
     pub(super) fn for_written_value(self) -> Self {
-        Self(format!("the codec could not read the new value back: {}", self.0))
+        Self::new(format!("the codec could not read the new value back: {self}"))
+    }
+
+    /// Returns the error of a call that could not encode its value.
+    pub(in crate::recipes) fn into_write_error(self) -> Error {
+        ErrorKind::NotAValue(format!("cannot encode the value: {self}").into()).into()
     }
 }
 
+/// Returns the error of a call that could not decode a node's data.
 impl From<CodecError> for Error {
-    fn from(CodecError(why): CodecError) -> Self {
-        ErrorKind::NotAValue(why.into()).into()
+    fn from(error: CodecError) -> Self {
+        ErrorKind::NotAValue(format!("cannot decode the data: {error}").into()).into()
     }
 }
 
@@ -110,10 +131,10 @@ pub(in crate::recipes) fn encode<C: ValueCodec>(
     value: &C::Value,
 ) -> Result<Bytes, Error> {
     let data = match old {
-        Some(old) => codec.try_rewrite(old, value)?,
-        None => codec.try_write(value)?,
+        Some(old) => codec.try_rewrite(old, value),
+        None => codec.try_write(value),
     };
-    if_readable(data, |data| codec.read(data))
+    if_readable(data.map_err(CodecError::into_write_error)?, |data| codec.read(data))
 }
 
 /// Returns `data` if `read` accepts it. Other data would replace a good value, and keep every new
@@ -122,7 +143,7 @@ pub(in crate::recipes) fn if_readable<D, T>(
     data: D,
     read: impl FnOnce(&D) -> Result<T, CodecError>,
 ) -> Result<D, Error> {
-    reject_on_panic(|| read(&data)).map_err(CodecError::for_written_value)?;
+    reject_on_panic(|| read(&data)).map_err(|error| error.for_written_value().into_write_error())?;
     Ok(data)
 }
 
@@ -196,7 +217,7 @@ mod tests {
     fn each_codec_reads_what_it_writes_and_explains_invalid_data() {
         assert_eq!(Count.write(&7), &b"\0\0\0\x07"[..]);
         assert_eq!(Count.read(&Count.write(&-2)), Ok(-2));
-        assert_eq!(Count.read(&"".into()).unwrap_err().to_string(), "invalid value: 0 bytes instead of 4");
+        assert_eq!(Count.read(&"".into()).unwrap_err().to_string(), "0 bytes instead of 4");
         assert_eq!(Utf8.read(&Utf8.write(&"é".into())), Ok("é".into()));
         assert!(Utf8.read(&Bytes::from_static(b"\xFF")).is_err());
         assert_eq!(Raw.read(&Raw.write(&"x".into())), Ok("x".into()));

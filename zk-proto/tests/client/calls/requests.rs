@@ -64,10 +64,13 @@ fn an_error_names_the_operation_the_path_and_the_chroot() {
             message(client.create("/a/b", b"").await),
             r#"create "/a/b": no such node; its parent is missing, which a create with `.parents()` adds"#
         );
-        assert_eq!(message(client.set_data("/app", b"").await), r#"setData "/app": permission missing"#);
+        assert_eq!(
+            message(client.set_data("/app", b"").await),
+            r#"setData "/app": permission missing; check the ACL and the password"#
+        );
         assert_eq!(
             message(chrooted.create("/a/b", b"").parents().await),
-            r#"create "/a/b" below the chroot "/app": create "/app/a": permission missing"#
+            r#"create "/a/b" below the chroot "/app": create "/app/a": permission missing; check the ACL and the password"#
         );
         assert!(message(client.exists("/a\n").await).starts_with(r#"exists "/a\n": "#));
     });
@@ -84,6 +87,17 @@ fn the_error_of_a_multi_names_the_operation_that_failed() {
 
         env.client.close().await.unwrap();
         assert_eq!(message(multi().await), "multi: session closed; the request was not sent");
+    });
+}
+
+#[test]
+fn a_wait_that_ends_with_the_client_names_no_request() {
+    run(async |env| {
+        let cache = NodeCache::new(&env.client, "/a").unwrap();
+        env.client.close().await.unwrap();
+
+        assert_eq!(env.client.ended().await.to_string(), "session closed");
+        assert_eq!(message(cache.synced().await), r#"NodeCache::synced "/a": session closed"#);
     });
 }
 

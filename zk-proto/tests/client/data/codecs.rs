@@ -132,3 +132,17 @@ fn from_json_reads_a_type_without_serialize_and_refuses_to_write_it() {
         assert_eq!(env.data("/a").unwrap(), stored);
     });
 }
+
+#[test]
+fn an_error_says_once_whether_decoding_or_encoding_has_failed() {
+    run(async |env| {
+        env.client.upsert("/a", "300").await.unwrap();
+        let value = SharedValue::new(&env.client, "/a", FromJson::<u8>::new()).unwrap();
+
+        let (read, write) = (value.synced().await.unwrap_err(), value.set(&1).await.unwrap_err());
+
+        let expected = "cannot decode the data: invalid value: integer, expected u8 at line 1 column 3";
+        assert_eq!(read.kind().to_string(), expected);
+        assert!(write.kind().to_string().starts_with("cannot encode the value: the codec `FromJson` only reads"));
+    });
+}

@@ -62,6 +62,12 @@ async fn a_call_times_out_if_no_server_answers() {
 
         assert!(errors.iter().all(|error| matches!(error.kind(), ErrorKind::TimedOut { .. })), "{errors:?}");
         assert!(errors.iter().all(Error::is_transient));
+        // The node of a barrier's member may have opened the barrier.
+        let [acquires @ .., _barrier] = errors;
+        for error in acquires {
+            assert!(error.to_string().contains(": not acquired: no server answered within 5s"), "{error}");
+            assert!(error.is_certainly_not_applied(), "{error}");
+        }
     }
 }
 

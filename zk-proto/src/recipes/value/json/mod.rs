@@ -273,7 +273,19 @@ fn to_utf8(data: &[u8]) -> Result<Cow<'_, str>, &'static str> {
 }
 
 fn redacted_error(error: Error) -> CodecError {
-    CodecError::new(redacted(&error))
+    /// How serde's own messages begin. Any other is from a type's `Deserialize`, and may quote data.
+    const KNOWN: [&str; 7] = [
+        "invalid type:",
+        "invalid value:",
+        "invalid length",
+        "unknown variant",
+        "unknown field",
+        "missing field",
+        "duplicate field",
+    ];
+    let why = redacted(&error);
+    let is_known = !error.is_data() || KNOWN.iter().any(|start| why.starts_with(start));
+    if is_known { CodecError::redacted(why) } else { CodecError::new(why) }
 }
 
 #[cfg(test)]
