@@ -1,27 +1,25 @@
-//! The example of `ServiceDirectory::events`, with tower's load balancer.
+//! The example of `ServiceProvider::changes`, with tower's load balancer.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, convert::Infallible, sync::Arc, time::Duration};
 
+use futures_util::{Stream, StreamExt};
 use tokio::time::{sleep, timeout};
-use tower::{Service, ServiceExt, service_fn};
+use tower::{
+    Service, ServiceExt,
+    balance::p2c::Balance,
+    discover::Change,
+    load::{CompleteOnResponse, PendingRequestsDiscover},
+    service_fn,
+};
 use zk_testing::tokio::Cluster;
-use zk_tokio::recipes::discovery::{Discovery, ServiceInstance};
+use zk_tokio::recipes::discovery::{Discovery, ServiceChanges, ServiceInstance, Strategy};
 
-// `include!` lets the tests call the example's private function, and keeps rustfmt off its text.
-mod example {
-    include!("tower_balance/example.rs");
-
-    pub(super) fn build<S: Service<(), Error = Infallible>, F: FnMut(&ServiceInstance) -> S>(
-        directory: &ServiceDirectory,
-        connect: F,
-    ) -> impl Service<(), Response = S::Response, Error = tower::BoxError> + use<S, F> {
-        balancer(directory, connect)
-    }
-}
+// `include!` keeps rustfmt off the example's text.
+include!("tower_balance/example.rs");
 
 #[test]
 fn the_docs_show_the_example_that_is_tested() {
-    let source = include_str!("../../../zk-proto/src/recipes/discovery/events.rs");
+    let source = include_str!("../../../zk-proto/src/recipes/discovery/changes.rs");
     let docs = source.lines().filter_map(|line| line.trim_start().strip_prefix("///"));
     let block = docs.skip_while(|line| *line != " ```ignore").skip(1).take_while(|line| *line != " ```");
     let shown: Vec<_> = block.map(|line| line.trim_prefix(' ')).collect();
@@ -47,10 +45,11 @@ async fn the_balancer_follows_the_instances_and_outlives_the_client() {
     let directory = Discovery::new(&caller, "/services").unwrap().directory("search").unwrap();
     // Stands for an HTTP client that all services share.
     let http: Arc<str> = "GET".into();
-    let mut balancer = example::build(&directory, move |instance| {
+    let services = discover(directory.provider(Strategy::Random).changes(), move |instance| {
         let response = format!("{http} {}", instance.id);
-        service_fn(move |()| std::future::ready(Ok(response.clone())))
+        service_fn(move |()| std::future::ready(Ok::<_, Infallible>(response.clone())))
     });
+    let mut balancer = Balance::new(PendingRequestsDiscover::new(services, CompleteOnResponse::default()));
     assert!(timeout(Duration::from_secs(5), balancer.ready()).await.is_err(), "ready without an instance");
 
     let [north, south, _west] =

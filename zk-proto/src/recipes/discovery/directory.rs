@@ -7,11 +7,11 @@ use std::{
     cell::OnceCell,
     fmt,
     ops::{Bound, Deref},
-    sync::Arc,
+    sync::{Arc, OnceLock},
     task::{Context, Poll, ready},
 };
 
-use super::{ServiceInstance, down::Identity};
+use super::{ServiceInstance, bridge::Bridge, down::Identity};
 use crate::{
     Zxid,
     client::{Client, Error, for_recipes::Skip},
@@ -30,6 +30,8 @@ pub struct ServiceDirectory {
     cache: ChildrenCache,
     /// The decoded children, kept so that a new view decodes only those that have changed.
     decoded: Arc<Decoded<Arc<Node>>>,
+    /// Starts with the first provider, and serves all of them.
+    bridge: Arc<OnceLock<Bridge>>,
 }
 
 /// An instance of a service, with its node. Dereferences to the [`ServiceInstance`].
@@ -106,7 +108,12 @@ impl Node {
 
 impl ServiceDirectory {
     pub(super) fn new(client: &Client, cache: ChildrenCache) -> Self {
-        Self { client: client.clone(), cache, decoded: Arc::default() }
+        Self { client: client.clone(), cache, decoded: Arc::default(), bridge: Arc::default() }
+    }
+
+    /// Returns the bridge, and starts it if necessary.
+    pub(super) fn bridge(&self) -> &Bridge {
+        self.bridge.get_or_init(|| Bridge::start(Self { bridge: Arc::default(), ..self.clone() }))
     }
 
     pub(super) fn client(&self) -> &Client {
@@ -241,6 +248,13 @@ impl ServiceView {
         let after = self.nodes.range((Bound::Excluded(node), Bound::Unbounded));
         let up_to = self.nodes.range((Bound::Unbounded, Bound::Included(node)));
         after.chain(up_to).filter_map(|(_, node)| node.instance.as_ref().ok())
+    }
+
+    /// Returns this view, and in addition the nodes that only `earlier` has.
+    pub(super) fn with_missing_nodes_of(&self, earlier: &Self) -> Self {
+        let mut nodes = earlier.nodes.clone();
+        self.nodes.iter().for_each(|(name, node)| nodes.insert(name.clone(), node.clone()));
+        Self { nodes, children: self.children.clone() }
     }
 
     pub(super) fn is_newer_than(&self, other: &Self) -> bool {

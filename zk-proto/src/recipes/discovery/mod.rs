@@ -6,6 +6,8 @@
 //! instances that are down, and pick one of the rest by a [`Strategy`]. Begin reading at
 //! [`Discovery`].
 
+mod bridge;
+mod changes;
 mod coercion;
 mod directory;
 mod down;
@@ -26,6 +28,7 @@ use crate::{
     record::Acl,
 };
 
+pub use changes::ServiceChanges;
 pub use directory::{DiscoveredInstance, ServiceDirectory, ServiceView};
 pub use down::DownPolicy;
 pub use events::{ServiceEvent, ServiceEvents};
@@ -77,7 +80,7 @@ pub use uri::{UriPart, UriSpec, UriSpecError};
 ///   [`Failed`](super::KeptState::Failed) until a retry succeeds.
 /// * **The sequence counter of the service's node is exhausted:** the registration of a sequential
 ///   instance is [`Failed`](super::KeptState::Failed).
-/// * **[`ServiceDirectory`] dropped, with its clones, providers and events:** the client stops
+/// * **[`ServiceDirectory`] dropped, with its clones, providers and streams:** the client stops
 ///   watching the service.
 /// * **The program [blocks](crate::recipes#blocking) the driver:** views do not change meanwhile,
 ///   and the session can expire.

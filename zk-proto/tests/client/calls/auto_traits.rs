@@ -54,7 +54,7 @@ fn recipes_and_guards_are_send_and_sync() {
     assert_send_sync::<(NodeCache, ChildrenCache, TreeCache, SharedCount, AtomicNumber, Update)>();
     assert_send_sync::<(Barrier, DoubleBarrier, DoubleBarrierGuard, Queue, IdQueue, Taken, WorkQueue, Delivery)>();
     assert_send_sync::<WriteBatcher>();
-    assert_send_sync::<(CacheEvents, GroupEvents, ServiceEvents, Leases, Gained<'static>)>();
+    assert_send_sync::<(CacheEvents, GroupEvents, ServiceEvents, ServiceChanges, Leases, Gained<'static>)>();
 }
 
 /// Has the bounds of `tokio::spawn`.
@@ -136,6 +136,7 @@ methods! { |text|
     Discovery: services();
     ServiceDirectory: synced(), caught_up(), changed(&any());
     ServiceEvents: next();
+    ServiceChanges: next();
     ServiceProvider: synced(), caught_up();
     ServiceRegistration: changed(&any()), into_future(), registered(), unregister(), withdraw();
 

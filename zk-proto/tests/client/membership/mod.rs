@@ -2,6 +2,8 @@
 
 mod aged_paths;
 mod awaited_handles;
+#[cfg(feature = "test-hooks")]
+mod bridges;
 mod debug_output;
 #[cfg(feature = "test-hooks")]
 mod discovery;

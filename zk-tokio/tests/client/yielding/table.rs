@@ -14,7 +14,7 @@ use tokio::{task::yield_now, time::timeout};
 use zk_tokio::{
     AddWatchMode, Error,
     recipes::{
-        discovery::{Discovery, ServiceInstance},
+        discovery::{Discovery, ServiceInstance, Strategy},
         *,
     },
     request::Op,
@@ -89,6 +89,7 @@ async fn every_stream_with_a_backlog_yields() {
     let mut children_events = children.events();
     let mut group_events = members.events();
     let mut service_events = directory.events();
+    let mut service_changes = directory.provider(Strategy::Random).changes();
 
     assert_each_yields!(
         for_changed.changed(),
@@ -98,6 +99,7 @@ async fn every_stream_with_a_backlog_yields() {
         children_events.next(),
         group_events.next(),
         service_events.next(),
+        service_changes.next(),
     );
 }
 
@@ -169,6 +171,7 @@ async fn every_view_of_an_ended_client_yields() {
     let mut tree_events = tree.events();
     let mut group_events = members.events();
     let mut service_events = directory.events();
+    let mut service_changes = directory.provider(Strategy::Random).changes();
     let text = String::from("text");
 
     client.close().await.unwrap();
@@ -177,6 +180,7 @@ async fn every_view_of_an_ended_client_yields() {
         tree_events.next(),
         group_events.next(),
         service_events.next(),
+        service_changes.next(),
         tree.synced(),
         tree.caught_up(),
         children.caught_up(),
