@@ -2,10 +2,18 @@
 
 use std::sync::Arc;
 
-use crate::{client::Client, metrics::Metrics};
+use crate::{
+    Instant,
+    client::Client,
+    metrics::{Histogram, Metrics},
+};
 
 #[derive(Debug, Default)]
 pub(crate) struct RecipeCounts {
+    /// Boxed, because most clients wait for no lock.
+    lock_waits: Option<Box<Histogram>>,
+    leading: usize,
+    pub(crate) job_failures: u64,
     pub(crate) locks_lost: u64,
     pub(crate) leaderships_lost: u64,
     /// Failures to keep a node in existence, such as a service registration.
@@ -14,8 +22,24 @@ pub(crate) struct RecipeCounts {
 
 impl RecipeCounts {
     pub(super) fn add_to_metrics(&self, metrics: Metrics) -> Metrics {
-        let Self { locks_lost, leaderships_lost, kept_node_failures } = *self;
+        let lock_waits = self.lock_waits.as_deref().cloned().unwrap_or_default();
+        let metrics = Metrics { lock_waits, leading: self.leading, job_failures: self.job_failures, ..metrics };
+        let Self { locks_lost, leaderships_lost, kept_node_failures, .. } = *self;
         Metrics { locks_lost, leaderships_lost, kept_node_failures, ..metrics }
+    }
+}
+
+/// Adds its lifetime to [`Metrics::lock_waits`].
+pub(crate) struct LockWait<'a> {
+    client: &'a Client,
+    began: Instant,
+}
+
+impl Drop for LockWait<'_> {
+    fn drop(&mut self) {
+        let mut state = self.client.session_ref.shared.lock();
+        let nanos = u64::try_from(state.runtime_time().saturating_since(self.began).as_nanos()).unwrap_or(u64::MAX);
+        state.recipes.counts.lock_waits.get_or_insert_default().record(nanos);
     }
 }
 
@@ -53,6 +77,16 @@ impl Client {
 
     pub(crate) fn count_failure(&self, counter: fn(&mut RecipeCounts) -> &mut u64) {
         *counter(&mut self.session_ref.shared.lock().recipes.counts) += 1;
+    }
+
+    /// Counts a candidate that has begun or stopped to lead.
+    pub(crate) fn count_leadership(&self, is_leading: bool) {
+        let leading = &mut self.session_ref.shared.lock().recipes.counts.leading;
+        *leading = if is_leading { *leading + 1 } else { *leading - 1 };
+    }
+
+    pub(crate) fn time_lock_wait(&self) -> LockWait<'_> {
+        LockWait { client: self, began: self.session_ref.shared.lock().runtime_time() }
     }
 
     #[cfg(feature = "tracing")]

@@ -130,6 +130,11 @@ impl Client {
 }
 
 impl ClientState {
+    /// Returns the time on the runtime's clock. That of the driver lags behind in an idle client.
+    pub(super) fn runtime_time(&self) -> Instant {
+        self.recipes.lapses.clock.as_ref().map_or(self.now(), |clock| clock())
+    }
+
     /// Returns the former clock, which the caller must drop after it has released the lock.
     pub(in crate::client) fn replace_guard_clock(&mut self, clock: Option<Clock>) -> Option<Clock> {
         core::mem::replace(&mut self.recipes.lapses.clock, clock)

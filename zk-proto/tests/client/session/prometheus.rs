@@ -7,8 +7,11 @@ use zk_proto::{
     client::{Builder, OnExpiry},
     code::OpCode,
     metrics::{LabelError, PrometheusPage},
+    recipes::{LeaderLatch, Lock, MultiLock, RwLock, Semaphore, run_every},
 };
 use zk_testing::tokio::Cluster;
+
+use crate::support::cluster::{SECOND, TestResult, cluster_and_client, sleep_secs};
 
 /// Returns the value of each series.
 fn samples(page: &str) -> BTreeMap<String, f64> {
@@ -138,6 +141,81 @@ async fn labels_that_would_make_the_page_invalid_are_refused() {
     assert_eq!(page.to_string(), before);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_series_have_the_names_labels_and_values_of_the_page() -> TestResult {
+    let (_cluster, client) = cluster_and_client().await;
+    client.get_data("/").await?;
+    let metrics = client.metrics();
+    let find = |name: &str| metrics.series().filter(|series| series.name == name).last().unwrap();
+
+    let connected = find("zk_connected");
+    assert_eq!((connected.value, connected.is_counter, connected.labels), (1.0, false, vec![]));
+    assert_eq!(connected.help, "Whether a server serves the session.");
+    let bucket = find("zk_request_seconds_bucket");
+    assert_eq!(bucket.labels, [("operation", "getData".into()), ("le", "+Inf".into())]);
+    assert_eq!((bucket.value, bucket.is_counter), (1.0, true));
+    assert_eq!(metrics.series().count(), samples(&metrics.to_prometheus()).len());
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn leading_counts_the_terms_that_last() -> TestResult {
+    let (cluster, client) = cluster_and_client().await;
+    let leading = async || {
+        sleep_secs(1).await;
+        scrape(&client)["zk_leading"]
+    };
+    let [first, _waiting, _other] = ["/a", "/a", "/b"].map(|path| LeaderLatch::new(&client, path).unwrap().campaign());
+    assert_eq!(leading().await, 2.0);
+
+    cluster.refuse_connections(true);
+    cluster.cut_connections();
+    assert_eq!(leading().await, 0.0);
+    cluster.refuse_connections(false);
+    sleep_secs(5).await;
+    assert_eq!(leading().await, 2.0);
+
+    drop(first);
+    assert_eq!(leading().await, 2.0);
+    client.close().await?;
+    assert_eq!(leading().await, 0.0);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_waiting_acquire_counts_its_own_time_once() -> TestResult {
+    let (_cluster, client) = cluster_and_client().await;
+    let waits = || ["zk_lock_wait_seconds_count", "zk_lock_wait_seconds_sum"].map(|name| scrape(&client)[name].round());
+    let (lock, rw_lock) = (Lock::new(&client, "/lock")?, RwLock::new(&client, "/rw")?);
+    let (several, semaphore) = (MultiLock::new(&client, ["/a", "/b"])?, Semaphore::new(&client, "/semaphore", 1)?);
+    // The time that the client is idle before a call is no wait.
+    sleep_secs(2).await;
+
+    let _held = (lock.acquire().await?, rw_lock.write().await?, several.acquire().await?, semaphore.acquire().await?);
+    assert!(lock.acquire_now().await.is_err() && several.acquire_now().await.is_err());
+    assert!(semaphore.acquire_now().await.is_err());
+    assert_eq!(waits(), [4.0, 0.0]);
+
+    assert!(lock.acquire_within(SECOND).await.is_err() && rw_lock.read_within(SECOND).await.is_err());
+    assert!(several.acquire_within(SECOND).await.is_err() && semaphore.acquire_within(SECOND).await.is_err());
+    assert_eq!(waits(), [8.0, 4.0]);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_periodic_job_counts_failures_and_overruns_but_no_stop_and_no_lock_wait() -> TestResult {
+    let (_cluster, client) = cluster_and_client().await;
+    let periods = run_every(&client, "/report", SECOND * 100, async |turn| {
+        if turn.attempt < 3 { Err("the disk is full") } else { std::future::pending().await }
+    });
+
+    client.run_until(sleep_secs(150), periods).await?;
+
+    let samples = scrape(&client);
+    assert_eq!((samples["zk_job_failures_total"], samples["zk_lock_wait_seconds_count"]), (3.0, 0.0));
+    Ok(())
+}
+
 /// An alert on a misspelled or renamed series never fires. So each `zk_` name in the `expr:` lines
 /// of the guide must be on the page.
 #[tokio::test(start_paused = true)]
@@ -151,7 +229,7 @@ async fn a_new_client_exports_every_series_of_the_guides_alert_rules() {
     let rules =
         include_str!("../../../../zk-tokio/src/guide/operating.md").lines().filter(|line| line.contains("expr:"));
     let names: Vec<_> =
-        rules.flat_map(|rule| rule.split([' ', '(', '['])).filter(|word| word.starts_with("zk_")).collect();
+        rules.flat_map(|rule| rule.split([' ', '(', ')', '['])).filter(|word| word.starts_with("zk_")).collect();
 
     assert!(!names.is_empty());
     for name in names {
