@@ -46,7 +46,7 @@
 //! motto.set(&"first come".to_owned()).await?;
 //!
 //! // This view has the client's own writes. `changed` waits for the next view.
-//! let view = motto.ready().await?;
+//! let view = motto.synced().await?;
 //! assert_eq!(view.value().unwrap(), "first come");
 //! # Ok(())
 //! # }) }
@@ -97,10 +97,11 @@
 //! |---|---|
 //! | follow a value, or a map of values | [`SharedValue`](recipes::SharedValue), [`SharedMap`](recipes::SharedMap) |
 //! | follow a node, its children or a tree | [`NodeCache`](recipes::NodeCache), [`ChildrenCache`](recipes::ChildrenCache), [`TreeCache`](recipes::TreeCache) |
-//! | create or update a node | [`update`](recipes::update()) |
+//! | create or update a node | [`Client::upsert`], or [`update`](recipes::update()) if the new data depends on the old |
 //! | create a path, or delete a tree | [`ensure_path`](recipes::ensure_path), [`delete_recursive`](recipes::delete_recursive) |
 //! | count | [`AtomicNumber`](recipes::AtomicNumber) |
 //! | take turns | [`Lock`](recipes::Lock), [`RwLock`](recipes::RwLock), [`Semaphore`](recipes::Semaphore) |
+//! | run a job in one process, periodically or once | [`run_every`](recipes::run_every), [`run_once`](recipes::run_once) |
 //! | elect a leader | [`LeaderLatch`](recipes::LeaderLatch) |
 //! | register a process, and find the others | [`Group`](recipes::Group), [`KeptNode`](recipes::KeptNode), `recipes::discovery` |
 //! | hand out jobs | [`WorkQueue`](recipes::WorkQueue) |
@@ -139,6 +140,7 @@
 //! | `json` | `recipes::Json`, a codec for the data of nodes |
 //! | `discovery` | `recipes::discovery`, service discovery that is compatible with Curator |
 //! | `tls-ring` | TLS: the module `tls`, and the builder's method `tls` |
+//! | `signal` | `stop_signal`, which waits for SIGTERM or Ctrl-C |
 //! | `settings` | client settings from TOML, the environment and the Java client's files |
 //! | `tracing` (default) | logs and spans |
 //!
@@ -270,6 +272,14 @@ pub fn builder_from_settings(settings: &settings::Settings) -> Result<Builder, s
 #[cfg(feature = "settings")]
 pub fn builder_from_env() -> Result<Builder, settings::SettingsError> {
     builder_from_settings(&settings::Settings::from_env()?)
+}
+
+#[doc = zk_proto::stop_signal_docs!()]
+#[cfg(feature = "signal")]
+#[doc(alias = "ctrl_c", alias = "SIGTERM", alias = "shutdown_signal")]
+pub fn stop_signal() -> std::io::Result<impl Future<Output = ()> + Send + Sync + Unpin> {
+    static SIGNAL: zk_proto::internal::StopSignal = zk_proto::internal::StopSignal::new(std::process::exit);
+    SIGNAL.listen()
 }
 
 /// Calls the `tracing` subscriber for all clients.

@@ -137,6 +137,7 @@ define_scenarios! {
         requests_made_while_disconnected_are_sent_in_order_after_a_reconnect needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
         a_request_in_flight_when_the_connection_breaks_is_lost_and_in_doubt needs [ResumableSessions],
         idempotent_writes_succeed_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
+        an_upsert_succeeds_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp],
         a_protected_create_makes_one_node_whichever_reply_is_lost needs [NoDisconnectOnUnsupportedOp, ResumableSessions],
         a_timeout_says_whether_the_request_was_sent needs [ResumableSessions],
         an_idle_session_outlives_its_timeout_many_times needs [DefaultServerAndTransport, StatInCreateReply],
@@ -231,6 +232,11 @@ define_scenarios! {
         a_dropped_future_keeps_the_lock_until_the_closure_returns,
         a_closure_waits_for_calls_and_a_loss_ends_its_sleep,
         a_leader_stores_its_progress_while_its_client_closes,
+    }
+    jobs: Recipe {
+        each_period_succeeds_once_and_a_failed_attempt_is_retried,
+        a_single_job_runs_in_one_client_while_the_others_wait,
+        a_single_job_runs_once_whichever_reply_is_lost needs [ResumableSessions],
     }
     elections: Recipe {
         candidates_lead_in_order_of_arrival,

@@ -54,7 +54,7 @@ fn recipes_and_guards_are_send_and_sync() {
     assert_send_sync::<(NodeCache, ChildrenCache, TreeCache, SharedCount, AtomicNumber, Update)>();
     assert_send_sync::<(Barrier, DoubleBarrier, DoubleBarrierGuard, Queue, IdQueue, Taken, WorkQueue, Delivery)>();
     assert_send_sync::<WriteBatcher>();
-    assert_send_sync::<(CacheEvents, GroupEvents, ServiceEvents, Leases, Gained<'static>)>();
+    assert_send_sync::<(CacheEvents, GroupEvents, ServiceEvents, ServiceChanges, Leases, Gained<'static>)>();
 }
 
 /// Has the bounds of `tokio::spawn`.
@@ -93,7 +93,8 @@ macro_rules! methods {
 }
 
 methods! { |text|
-    Client: connected(), next_challenge(), follow_ensemble(), close(), sleep(any()), add_auth(any()),
+    Client: connected(), ended(), run_until(async {}, async { Ok::<_, Error>(text.len()) }),
+        next_challenge(), follow_ensemble(), close(), sleep(any()), add_auth(any()),
         timeout(any(), async { Ok::<_, Error>(text.len()) }), create(&text, &text), delete(&text), exists(&text),
         get_data(&text),
         set_data(&text, &text), get_children(&text), get_acl(&text), set_acl(&text, &any::<Vec<_>>()), sync(&text),
@@ -135,6 +136,7 @@ methods! { |text|
     Discovery: services();
     ServiceDirectory: synced(), caught_up(), changed(&any());
     ServiceEvents: next();
+    ServiceChanges: next();
     ServiceProvider: synced(), caught_up();
     ServiceRegistration: changed(&any()), into_future(), registered(), unregister(), withdraw();
 
@@ -157,14 +159,14 @@ methods! { |text|
 
     Update: run(|_| Change::set(text.clone())), try_run(|_| Ok::<_, Error>(Change::set(text.clone())));
     Transaction: read(&text);
-    SharedValue<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text), set(&text),
+    SharedValue<Utf8>: synced(), caught_up(), changed(&any()), set_if_missing(&text), set(&text),
         compare_and_set(&any(), &text), update(|_| Some(text.clone())),
         try_update(|_| Ok::<_, Error>(Some(text.clone()))), get_in(&mut any());
-    SharedMap<Utf8>: ready(), caught_up(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
+    SharedMap<Utf8>: synced(), caught_up(), changed(&any()), set_if_missing(&text, &text), set(&text, &text),
         compare_and_set(&any(), &text, &text), remove(&text);
     ConfigReleases<RawSettings>: publish(&any()), publish_after(&any(), &any()), switch_to(&text),
         switch_after(&any(), &text), list();
-    FollowedRelease<Settings>: ready(), caught_up(), changed(&any());
+    FollowedRelease<Settings>: synced(), caught_up(), changed(&any());
     AtomicNumber: get(), add(1), update(|_| text.parse().ok()), compare_and_set(1, 2), set(1), get_in(&mut any());
     IdAllocator: take();
     WriteBatcher: write(Op::Check { path: &text, version: any() });
@@ -173,7 +175,8 @@ methods! { |text|
 /// The `(type, function)` pairs that `methods!` does not list. A free function has an empty type.
 ///
 /// [`other_tasks`] covers those that are not marked as exempt.
-const OUTSIDE_METHODS_MACRO: [(&str, &str); 13] = [
+const OUTSIDE_METHODS_MACRO: &[(&str, &str)] = &[
+    ("Client", "upsert"),
     ("AcquireCall", "or_none"),
     ("ConfigReleases", "prune"),
     ("TreeWalk", "next"),
@@ -181,6 +184,8 @@ const OUTSIDE_METHODS_MACRO: [(&str, &str); 13] = [
     ("", "delete_recursive"),
     ("", "ensure_path"),
     ("", "revoke"),
+    ("", "run_every"),
+    ("", "run_once"),
     ("", "update"),
     ("", "try_update"),
     ("", "transact"),
@@ -194,6 +199,10 @@ const OUTSIDE_METHODS_MACRO: [(&str, &str); 13] = [
 fn other_tasks() {
     spawn(async {
         let (client, path, paths) = any::<(Client, String, Vec<String>)>();
+        client.upsert(&path, &path).await;
+        run_once(&client, &path, async |held| held.transaction().create(&path, &path).await.map(drop)).await;
+        let job = async |turn: &Turn| turn.held().transaction().create(&path, &path).await.map(drop);
+        client.run_until(client.ended(), run_every(&client, &path, any(), job)).await;
         client.create(&path, &path).parents().await;
         client.create(&path, &path).protected().await;
         client.create(&path, &path).parents().protected().await;
@@ -260,7 +269,7 @@ fn no_public_future_is_left_out() {
         let is_in_macro = owner.starts_with('$');
         METHODS
             .iter()
-            .chain(&OUTSIDE_METHODS_MACRO)
+            .chain(OUTSIDE_METHODS_MACRO)
             .any(|&(listed_type, listed_name)| listed_name == name && (listed_type == owner || is_in_macro))
     };
     let missing: Vec<_> = public.iter().filter(|function| !is_covered(function)).collect();

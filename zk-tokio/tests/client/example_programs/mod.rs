@@ -4,9 +4,7 @@
 #![expect(dead_code, reason = "the `main` of each example")]
 
 mod blocking_steps;
-mod migration;
 mod outages;
-mod periodic_job;
 
 // Cargo cannot link a test against examples, so this includes their source.
 #[path = "../../../examples"]
@@ -197,19 +195,6 @@ fn withdrawals_under_a_fenced_lock_do_not_overwrite_each_other() {
 }
 
 #[test]
-fn a_stored_text_is_in_its_node_whether_or_not_that_existed() {
-    explore(async |cluster: Cluster| -> TestResult {
-        let client = cluster.connect().await?;
-
-        for text in ["created", "updated"] {
-            retry_on_fault(|| create_or_update::store(&client, "/search/motd", text)).await?;
-            assert_eq!(node_text(&cluster, "/search/motd").as_deref(), Some(text));
-        }
-        Ok(())
-    });
-}
-
-#[test]
 fn a_run_of_the_counter_counts_once() {
     explore(async |cluster: Cluster| -> TestResult {
         let counted = counter::count(&cluster.connect().await?).await;
@@ -325,7 +310,7 @@ fn live_settings_follow_each_change() {
         let operator = set_up_nodes(&cluster, &[("/search", "")]).await?;
         let client = cluster.connect().await?;
         let (sender, mut settings) = tokio::sync::watch::channel(Settings::default());
-        tokio::spawn(async move { follow(&client, sender).await.unwrap() });
+        tokio::spawn(async move { follow(&client, |new| _ = sender.send_replace(new)).await.unwrap() });
 
         // Let the program start while the settings node is still missing.
         sleep_secs(RECOVERY_SECS).await;

@@ -15,11 +15,11 @@ use std::{
 };
 
 use zk_proto::{
-    Instant, Zxid,
+    Acl, Instant, SessionId, Zxid,
     client::Error,
     path,
     recipes::{Job, JobError, RetryPolicy, Utf8, WorkQueue, transact},
-    session::WatchedEventKind,
+    session::{State, WatchedEventKind},
 };
 
 use super::{KEEP_LIST_THRESHOLDS, check_put, item_text};
@@ -88,7 +88,18 @@ struct Record {
 struct Handler {
     job: String,
     worker: Worker<JobScript>,
+    session: Option<SessionId>,
     started_at: Instant,
+}
+
+impl Handler {
+    /// An operator can end a session before its client could tell, and a paused process stops nothing.
+    fn may_not_know_of_loss(&self) -> bool {
+        let client = &self.worker.client;
+        let has_ended = self.session.is_some_and(|session| !self.worker.oracle(|oracle| oracle.is_alive(session)));
+        let has_noticed = client.session() != self.session || client.state() == State::PresumedLost;
+        (has_ended && !has_noticed) || self.worker.has_paused_since(self.started_at)
+    }
 }
 
 impl Script for JobScript {
@@ -212,24 +223,40 @@ impl Worker<JobScript> {
     async fn run_and_deploy(self, queue: WorkQueue<Utf8>) {
         let is_broken = self.once_in(4);
         let _alive = self.shared.runners.add(&self, ());
+        let mut repairs = 0;
         while self.should_keep_taking() {
-            self.run_until_deploy(&queue, &Runner { is_broken, ..Runner::default() }).await;
+            if self.have_faults_ended() {
+                self.open_acls().await;
+                repairs += 1;
+            }
+            // A job that was moved during a repair needs another.
+            let is_last = repairs > 2;
+            self.run_until_deploy(&queue, &Runner { is_broken, ..Runner::default() }, is_last).await;
             if self.sleep_up_to_ms(500).await.is_err() {
                 break;
             }
         }
     }
 
-    async fn run_until_deploy(&self, queue: &WorkQueue<Utf8>, runner: &Runner) {
+    /// The operator restores only the ACLs that it has changed, but new nodes have inherited them.
+    async fn open_acls(&self) {
+        let paths = self.oracle(|oracle| Vec::from_iter(oracle.paths().map(str::to_owned)));
+        for path in paths.iter().filter(|path| path.starts_with(ROOT)) {
+            _ = self.client.set_acl(path, &Acl::open()).await;
+        }
+    }
+
+    async fn run_until_deploy(&self, queue: &WorkQueue<Utf8>, runner: &Runner, is_last: bool) {
         let at_stop = RefCell::new(BTreeMap::new());
         let stop = async {
-            let deploy = async {
-                _ = self.sleep_up_to_ms(if runner.is_broken { 40_000 } else { 10_000 }).await;
-                if self.have_faults_ended() {
-                    self.wait_for_shutdown().await;
-                }
-            };
-            until_phase(self, Phase::Leaving, deploy).await;
+            if is_last {
+                self.wait_for_shutdown().await;
+            } else if self.have_faults_ended() {
+                _ = self.sleep(Duration::from_secs(7)).await;
+            } else {
+                until_phase(self, Phase::Settling, self.sleep_up_to_ms(if runner.is_broken { 40_000 } else { 10_000 }))
+                    .await;
+            }
             let running = self.shared.handlers.all().into_iter();
             let own = running.filter(|handler| handler.worker.process_number() == self.process_number());
             at_stop.borrow_mut().extend(own.map(|handler| (handler.job.clone(), self.now())));
@@ -253,7 +280,12 @@ impl Worker<JobScript> {
     async fn handle(&self, job: &Job<String>, runner: &Runner) -> Result<(), JobError> {
         let text = job.as_str();
         self.check_start(job);
-        let handler = Handler { job: text.to_owned(), worker: self.clone(), started_at: self.now() };
+        let handler = Handler {
+            job: text.to_owned(),
+            worker: self.clone(),
+            session: self.client.session(),
+            started_at: self.now(),
+        };
         let registered = self.shared.handlers.add(self, handler);
         if runner.is_broken && !self.have_faults_ended() {
             runner.failures_in_a_row.update(|failures| failures + 1);
@@ -299,8 +331,7 @@ impl Worker<JobScript> {
         if job.attempt() > owed_attempts {
             self.fail("attempts", format!("{text} has attempt {}, but owes only {owed_attempts}", job.attempt()));
         }
-        // A paused process cannot stop its handler.
-        let is_rival = |other: &Handler| other.job == text && !other.worker.has_paused_since(other.started_at);
+        let is_rival = |other: &Handler| other.job == text && !other.may_not_know_of_loss();
         if let Some(other) = self.shared.handlers.all().into_iter().find(|other| is_rival(other)) {
             self.fail("held twice", format!("{text} is still running in P{}", other.worker.process_number()));
         }

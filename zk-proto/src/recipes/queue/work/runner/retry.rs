@@ -39,7 +39,7 @@ impl RunningJob {
     pub(super) fn report_failure(&self, error: &JobError) {
         let queue = self.delivery.queue();
         let reason = error.log_text.unwrap_or(&error.reason).to_owned();
-        Report::JobFailed { key: self.key().to_owned(), attempt: self.attempt(), reason }
+        Report::QueuedJobFailed { key: self.key().to_owned(), attempt: self.attempt(), reason }
             .emit(&queue.store.client, &queue.path);
     }
 
