@@ -248,3 +248,26 @@ async fn every_usual_form_of_handler_compiles_and_runs() {
     queue.work(async |job| send(&local, &job).await).until(sleep(SECOND)).await.unwrap();
     assert_eq!(queue.len().await, Ok(0));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_close_that_waits_for_a_blocking_job_uses_no_attempt_of_the_others() {
+    let (cluster, client) = cluster_and_client().await;
+    let observer = queue(&cluster.connect().await.unwrap()).divert_after(9);
+    observer.put(&0).await.unwrap();
+    let timer = cluster.connect().await.unwrap();
+    let runner = queue(&client).work_blocking(move |_, hold| hold.wait(timer.sleep(MINUTE)));
+    let close = async {
+        sleep(SECOND).await;
+        let put_later = async {
+            sleep(SECOND).await;
+            observer.put_with_priority(-1, &1).await
+        };
+        tokio::join!(client.close(), put_later)
+    };
+
+    let (ended, closed) = tokio::join!(runner.concurrency(2).until(pending::<()>()), close);
+
+    assert!(matches!(ended.unwrap_err().kind(), ErrorKind::Ended { .. }) && closed == (Ok(()), Ok(())));
+    let delivery = observer.try_take().await.unwrap().unwrap();
+    assert_eq!((delivery.item().priority(), delivery.count()), (Some(-1), Some(1)));
+}

@@ -43,7 +43,7 @@ use crate::{
             futures::{BoxFuture, FutureExt},
             observable::Observable,
             report::Report,
-            session::{ErrorClass, wait_until_cut_off},
+            session::{ErrorClass, client_ended_error, wait_until_cut_off},
             wakers::Wait,
         },
     },
@@ -111,7 +111,7 @@ pub(super) struct Slots<'a> {
     settles: Futures<'static>,
     /// Holds the reservations of refused items.
     skips: Futures<'a>,
-    /// The mover and the node in `workers`. After a stop, the wait for an outage.
+    /// The wait for `close`, the mover and the node in `workers`. After a stop, the wait for an outage.
     duties: Futures<'a>,
     pace: Pace,
     health: Arc<Health>,
@@ -143,9 +143,12 @@ struct Pace {
 impl<'a> Slots<'a> {
     pub(super) fn new(queue: &'a RawQueue, concurrency: usize) -> Result<Self, Error> {
         let schedule = Schedule::required(&queue.store)?;
+        let client = &queue.store.client;
         let health = Health::new(queue);
         let advertised = health.clone();
-        let duties: [BoxFuture<'a, Event>; 2] = [
+        let duties: [BoxFuture<'a, Event>; 3] = [
+            // `close` waits for blocking jobs, and would cancel each new one meanwhile.
+            Box::pin(client.wait_for_close_request().map(|()| Event::Failed(client_ended_error(client)))),
             Box::pin(async move { Event::Failed(advertised.advertise().await) }),
             Box::pin(async move { Event::Failed(schedule.move_when_due(&Observable::new(NextDue::Unknown)).await) }),
         ];
@@ -437,7 +440,6 @@ impl<'a> Slots<'a> {
                     Event::SkipEnded
                 })));
             }
-            // If the client has ended, the pause fails with another kind of error.
             None if error.is_transient() || ErrorClass::of(&error) == ErrorClass::SessionOver => {
                 if client.ensure_open().is_err() {
                     return self.fail(error);
