@@ -200,6 +200,67 @@ async fn large_items_of_one_second_are_all_moved() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_distant_worker_catches_up_with_many_overdue_seconds() {
+    let cluster = Cluster::new();
+    let queue = queue(&connect(&cluster).await).codec(Utf8);
+    for number in 1..=600 {
+        queue.put_after(&number.to_string(), SECOND * number).await.unwrap();
+    }
+    sleep(11 * MINUTE).await;
+    cluster.delay_replies(SECOND / 5);
+
+    let _first = queue.take().await.unwrap();
+    sleep(30 * SECOND).await;
+
+    assert_eq!(cluster.children("/mails/entries").unwrap().len(), 600);
+}
+
+/// A near worker deletes each due bucket before a distant client can use it.
+#[tokio::test(start_paused = true)]
+async fn a_short_delay_is_stored_although_its_bucket_keeps_vanishing() {
+    let (cluster, client) = cluster_with_items(&[b"retried"]).await;
+    let queue = queue(&client).codec(Utf8);
+    let delivery = queue.take().await.unwrap();
+    cluster.delay_replies(SECOND / 2);
+    let other = connect(&cluster).await;
+    let delete_empty_buckets = async {
+        loop {
+            let nodes = cluster.dump("/mails/later").into_iter();
+            for bucket in nodes.filter(|node| node.path.matches('/').count() == 5) {
+                drop(other.delete(&bucket.path).send());
+            }
+            sleep(SECOND / 10).await;
+        }
+    };
+    let item = "put".to_owned();
+    let delay = async { tokio::join!(delivery.nack_after(SECOND), queue.put_after(&item, SECOND)) };
+
+    tokio::select! {
+        stored = delay => assert_eq!(stored, (Ok(()), Ok(()))),
+        () = delete_empty_buckets => {}
+    }
+
+    assert_eq!(cluster.children("/mails/entries").unwrap().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn takes_that_are_cancelled_in_an_outage_leave_no_task() {
+    let (cluster, client) = cluster_with_items(&[]).await;
+    cluster.refuse_connections(true);
+    cluster.cut_connections();
+    sleep(SECOND).await;
+    for _ in 0..100 {
+        timeout(SECOND / 100, queue(&client).take()).await.unwrap_err();
+    }
+    let before = request_count(&cluster);
+
+    cluster.refuse_connections(false);
+    sleep(MINUTE).await;
+
+    assert!(request_count(&cluster) - before < 10);
+}
+
 fn foreign_queue(client: &Client, layout: WorkLayout) -> WorkQueue {
     WorkQueue::new(client, "/mails").unwrap().layout(layout)
 }

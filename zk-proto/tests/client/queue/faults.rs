@@ -1,8 +1,8 @@
 //! Fault injection for queues: no item is lost or delivered twice.
 //!
 //! For example, the server stores an item, but the reply is lost. The put must not store it again.
-//! It succeeds if it can find out what happened, and otherwise fails with `Lost`. With `exact`, a
-//! queue also writes *receipt* nodes, from which it can read the outcome.
+//! It succeeds if it can find out what happened, and otherwise fails with `Lost`. A work queue
+//! also writes *receipt* nodes, from which it can read the outcome.
 
 use zk_proto::code::OpCode;
 
@@ -30,11 +30,6 @@ impl TestEnv {
             result => result.map(|()| true),
         };
         self.retry_once(is_done).await
-    }
-
-    /// Returns whether `env.client` has sent a transaction of these operations.
-    fn has_sent_multi(&self, ops: &[OpCode]) -> bool {
-        self.requests().iter().any(|request| request.entries == ops)
     }
 
     /// Checks the item's data. `Taken::Unknown` is allowed only after a lost connection.

@@ -7,7 +7,7 @@ use super::{
     Delivery, WorkLayout,
     backoff::SavedBackoffs,
     choice::{Choice, MAX_WINDOW},
-    later::{Schedule, mover::BackgroundMover},
+    later::{Schedule, background::BackgroundMover},
 };
 use crate::{
     client::{Client, Error, ErrorKind},

@@ -154,6 +154,8 @@ async fn a_worker_that_cannot_copy_an_acl_does_not_expose_the_item() {
     let error = queue(&worker).take().await.unwrap().nack_after(MINUTE).await.unwrap_err();
     assert!(error.to_string().contains("set an `acl` on the queue"), "{error}");
 
+    let start = Instant::now();
     queue(&worker).acl(&acl).take().await.unwrap().nack_after(MINUTE).await.unwrap();
+    assert!(start.elapsed() >= MINUTE, "the refused call must keep the claim for its delay");
     assert_eq!(queue(&producer).take().await.unwrap().item().data(), [0; 4][..]);
 }

@@ -232,3 +232,22 @@ async fn loops_and_runners_replace_each_other_and_run_each_job_once() {
         assert!(runs.keys.values().all(|keys| keys.len() == 1));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn failing_jobs_back_off_while_the_only_other_runner_is_in_a_long_job() {
+    let (service, client) =
+        Service::new(1, Arc::new(|job, _| if job == 0 { (1_800 * SECOND, true) } else { (MS, false) })).await;
+    queue(&client).put(&0).await.unwrap();
+    let _busy = service.start().await;
+    sleep(SECOND).await;
+    // A runner restores its node.
+    let node = service.cluster.children("/jobs/workers").unwrap().remove(0);
+    client.delete(&format!("/jobs/workers/{node}")).await.unwrap();
+    fill(&queue(&client), 1..21).await;
+
+    let _failing = Service { concurrency: 16, attempts: 5, ..service.clone() }.start().await;
+    sleep(1_700 * SECOND).await;
+
+    assert_eq!(queue(&client).dead_letters().len().await, Ok(0));
+    assert!(service.log.runs().starts.values().all(|starts| starts.len() < 45));
+}

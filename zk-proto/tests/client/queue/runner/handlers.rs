@@ -271,3 +271,30 @@ async fn a_close_that_waits_for_a_blocking_job_uses_no_attempt_of_the_others() {
     let delivery = observer.try_take().await.unwrap().unwrap();
     assert_eq!((delivery.item().priority(), delivery.count()), (Some(-1), Some(1)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_keeps_its_reason_until_it_leaves_its_queue() {
+    let (cluster, client) = cluster_and_client().await;
+    queue(&client).put(&0).await.unwrap();
+    queue(&client).work(async |_| Err(JobError::permanent("invalid"))).until(sleep(SECOND)).await.unwrap();
+    let dead = queue(&client).dead_letters();
+
+    dead.take().await.unwrap().requeue_at_tail().await.unwrap();
+    dead.take().await.unwrap().nack_after(SECOND).await.unwrap();
+
+    let letter = dead.take().await.unwrap();
+    assert_eq!(letter.reason().await.unwrap().as_deref(), Some("attempt 1: invalid"));
+    letter.ack_with(async |nodes| nodes.write("/seen", "")).await.unwrap();
+    assert_eq!(cluster.children("/jobs-dead/reasons").unwrap_or_default(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_item_that_leaves_no_room_for_its_reason_becomes_a_dead_letter_without_one() {
+    let (_cluster, client) = cluster_and_client().await;
+    let queue = WorkQueue::new(&client, "/jobs").unwrap().codec(zk_proto::recipes::Utf8);
+    queue.put(&"x".repeat((1 << 20) - 1_400)).await.unwrap();
+
+    queue.work(async |_| Err(JobError::permanent("e".repeat(1_000)))).until(sleep(SECOND)).await.unwrap();
+
+    assert_eq!((queue.len().await, queue.dead_letters().len().await), (Ok(0), Ok(1)));
+}

@@ -4,6 +4,7 @@
 //! `<path>/later/6553/f1/06`, under the name of an entry. So three short child lists lead to the
 //! earliest bucket, however many items wait. The [`mover`] returns due items to the queue.
 
+pub(super) mod background;
 mod clock;
 pub(super) mod mover;
 
@@ -52,25 +53,41 @@ impl<'a> Schedule<'a> {
         Self::of(store).ok_or_else(|| ErrorKind::Invalid(Box::new(InvalidRequest::NeedsNativeLayout)).into())
     }
 
-    /// Returns the path of the first bucket that is certainly not due before `delay` has passed.
-    pub(super) async fn bucket_after(&self, delay: Duration) -> Result<String, Error> {
+    /// Returns the first second of the servers' clock that certainly begins after `delay`.
+    pub(super) async fn second_after(&self, delay: Duration) -> Result<u64, Error> {
         let due = self.now().await?.latest.saturating_add(delay);
-        let second = due.as_secs().saturating_add(u64::from(due.subsec_nanos() > 0));
-        Ok(format!("{}/{:x}/{:02x}/{:02x}", self.path, second >> 16, (second >> 8) & 0xff, second & 0xff))
+        Ok(due.as_secs().saturating_add(u64::from(due.subsec_nanos() > 0)))
+    }
+
+    /// Workers delete a due bucket that is empty, perhaps faster than a distant client can create it
+    /// and use it. But its item can then go straight to the entries.
+    pub(super) async fn is_due(&self, second: u64) -> Result<bool, Error> {
+        Ok(self.now().await?.earliest.as_secs() >= second)
+    }
+
+    pub(super) fn bucket_of(&self, second: u64) -> Store {
+        self.bucket_at(&format!("{}/{:x}/{:02x}/{:02x}", self.path, second >> 16, (second >> 8) & 0xff, second & 0xff))
     }
 
     pub(super) fn put<'b>(&'b self, data: &'b [u8], delay: Duration) -> BoxFuture<'b, Result<(), Error>> {
         Box::pin(async move {
-            if delay.is_zero() {
-                return self.store.put(Label::Nothing, &[data]).await;
+            if !delay.is_zero() {
+                let second = self.store.before_request_timeout(self.second_after(delay)).await?;
+                match self.bucket_of(second).put(Label::Nothing, &[data]).await {
+                    Err(error) if error.code() == Some(ErrorCode::NoNode) => {
+                        if !self.store.before_request_timeout(self.is_due(second)).await? {
+                            return Err(error);
+                        }
+                    }
+                    result => return result,
+                }
             }
-            let bucket = self.store.before_request_timeout(self.bucket_after(delay)).await?;
-            self.bucket_at(&bucket).put(Label::Nothing, &[data]).await
+            self.store.put(Label::Nothing, &[data]).await
         })
     }
 
     /// Returns the bucket at `path` as a queue of its own.
-    pub(super) fn bucket_at(&self, path: &str) -> Store {
+    fn bucket_at(&self, path: &str) -> Store {
         let mut bucket = self.store.with_path_and_format(path.into(), self.store.name_format);
         bucket.limit = None;
         bucket.model = Some(Model { path: self.store.path.clone(), containers: LEVELS });

@@ -5,15 +5,12 @@
 //! entry also deletes its delayed node, so two movers cannot duplicate it.
 
 use core::time::Duration;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
-use super::{
-    LEVELS, Schedule,
-    clock::{READING_LIFETIME, fresh_time},
-};
+use super::{LEVELS, Schedule, clock::READING_LIFETIME};
 use crate::{
     Instant, SessionId,
-    client::{Client, Error, ErrorKind},
+    client::{Error, ErrorKind},
     code::{CreateMode, ErrorCode},
     path,
     recipes::{
@@ -29,15 +26,15 @@ use crate::{
             backoff::{Backoff, jittered, random_duration},
             cleanup::child,
             futures::{BoxFuture, first, join, join_all, select_all},
-            observable::{Observable, Subscription, status_channel},
+            observable::Observable,
             recheck::CheckedWatcher,
             report::{Report, warn_of_high_number},
             sequence_limit::ensure_orderable,
-            session::{ErrorClass, retry_in_session, wait_for_close},
+            session::{ErrorClass, retry_in_session},
         },
     },
     record::Acl,
-    request::{Create2, Op, OpResult},
+    request::{Children, Create2, Op, OpResult},
 };
 
 /// The longest random pause before a worker moves a due bucket.
@@ -53,10 +50,13 @@ const LOOK_LIFETIME: Duration = Duration::from_secs(1);
 const BATCH_ITEMS: usize = 100;
 const BATCH_BYTES: usize = 256 << 10;
 
+/// The most buckets that are moved together. One by one, a distant worker would never catch up.
+const BATCH_BUCKETS: usize = 64;
+
 /// How many items of a bucket are read before their size is known.
 const FIRST_BATCH_ITEMS: usize = 10;
 
-/// A bucket, or an empty node on the way to buckets, which is deleted once its time has begun.
+/// A bucket, or an empty node on the way to buckets, which is deleted once its time is over.
 struct Bucket {
     path: String,
     /// The numbers in the path, joined.
@@ -70,12 +70,12 @@ impl Bucket {
         8 * (LEVELS - self.level)
     }
 
-    fn start(&self) -> Duration {
-        Duration::from_secs(self.number << self.bits_below())
+    fn last_second(&self) -> u64 {
+        (self.number << self.bits_below()) | ((1 << self.bits_below()) - 1)
     }
 
-    fn last_second(&self) -> u64 {
-        self.start().as_secs() | ((1 << self.bits_below()) - 1)
+    fn due(&self) -> Duration {
+        Duration::from_secs(self.last_second())
     }
 
     fn child(&self, name: &str) -> Option<Self> {
@@ -87,11 +87,11 @@ impl Bucket {
 }
 
 enum Moved {
-    /// This worker has moved that many items, and has tried to delete the bucket.
+    /// This worker has moved that many items, and has tried to delete the buckets.
     All(usize),
     /// Another worker is moving the items.
     Contended,
-    /// The bucket has a child that cannot be moved. The error is `None` if that is no item.
+    /// A bucket has a child that cannot be moved. The error is `None` if that is no item.
     Stuck(Option<Error>),
 }
 
@@ -143,8 +143,8 @@ impl Schedule<'_> {
         let client = &self.store.client;
         progress.skipped.take_if(|(_, until)| *until <= client.driver_time());
         let skipped = progress.skipped;
-        let look = |session| self.first_bucket(session, skipped.map(|(second, _)| second), Watching::Yes);
-        let (session, (bucket, watches)) = in_one_session(client, look).await?;
+        let look = |session| self.first_buckets(session, skipped.map(|(second, _)| second), Watching::Yes);
+        let (session, (mut buckets, watches)) = in_one_session(client, look).await?;
         progress.watches = watches;
         let mut changed = Box::pin(async {
             let changes = select_all(Vec::from_iter(progress.watches.iter_mut().map(CheckedWatcher::changed)));
@@ -154,15 +154,17 @@ impl Schedule<'_> {
                 _ = client.sleep_until(until) => {},
             }
         });
-        let Some(bucket) = bucket else {
+        let Some(first_due) = buckets.first().map(Bucket::due) else {
             next_due.update(|due| set(due, NextDue::Never));
             progress.must_pause = true;
             changed.await;
             return Ok(());
         };
         loop {
-            let wait = bucket.start().saturating_sub(self.now().await?.earliest);
+            let now = self.now().await?.earliest;
+            let wait = first_due.saturating_sub(now);
             if wait.is_zero() && !progress.must_pause {
+                buckets.retain(|bucket| bucket.due() <= now);
                 break;
             }
             // The monotonic clock drifts, so a long wait ends early, for a new reading.
@@ -178,7 +180,7 @@ impl Schedule<'_> {
                 slept = client.sleep(wait + random_duration(client, MAX_PAUSE)) => slept?,
             }
         }
-        match self.move_bucket(session, &bucket).await? {
+        match self.move_buckets(session, &buckets).await? {
             Moved::All(_) => {}
             Moved::Contended => {
                 progress.must_pause = true;
@@ -189,29 +191,32 @@ impl Schedule<'_> {
             }
             Moved::Stuck(_) => {
                 let until = skipped.map_or_else(|| client.driver_time() + RETRY_AFTER, |(_, until)| until);
-                progress.skipped = Some((bucket.last_second(), until));
+                progress.skipped = last_second(&buckets).map(|second| (second, until));
             }
         }
         Ok(())
     }
 
-    /// Moves the items of the first due bucket that has any. Returns when to look again.
-    async fn move_first_due(&self, session: SessionId) -> Result<NextDue, Error> {
+    /// Moves the first due buckets that have items. Returns when to look again.
+    pub(super) async fn move_first_due(&self, session: SessionId) -> Result<NextDue, Error> {
         let client = &self.store.client;
         let mut skipped = None;
         let next_look = client.driver_time() + LOOK_LIFETIME;
-        while let (Some(bucket), _) = self.first_bucket(session, skipped, Watching::No).await? {
-            let wait = bucket.start().saturating_sub(self.now().await?.earliest);
-            if !wait.is_zero() {
-                return Ok(NextDue::NotBefore(next_look.min(client.driver_time() + wait.min(LOOK_LIFETIME))));
+        loop {
+            let (mut buckets, _) = self.first_buckets(session, skipped, Watching::No).await?;
+            let Some(first_due) = buckets.first().map(Bucket::due) else { return Ok(NextDue::NotBefore(next_look)) };
+            let now = self.now().await?.earliest;
+            buckets.retain(|bucket| bucket.due() <= now);
+            if buckets.is_empty() {
+                let wait = first_due.saturating_sub(now).min(LOOK_LIFETIME);
+                return Ok(NextDue::NotBefore(next_look.min(client.driver_time() + wait)));
             }
-            match self.move_bucket(session, &bucket).await? {
+            match self.move_buckets(session, &buckets).await? {
                 Moved::All(0) | Moved::Contended => {}
                 Moved::All(_) => return Ok(NextDue::Unknown),
-                Moved::Stuck(_) => skipped = Some(bucket.last_second()),
+                Moved::Stuck(_) => skipped = last_second(&buckets),
             }
         }
-        Ok(NextDue::NotBefore(next_look))
     }
 
     /// Moves all items, whether or not they are due. Fails at the end if one cannot be moved.
@@ -219,32 +224,36 @@ impl Schedule<'_> {
         let move_in = move |session| async move {
             let mut skipped = None;
             let mut refusal = None;
-            while let (Some(bucket), _) = self.first_bucket(session, skipped, Watching::No).await? {
-                if let Moved::Stuck(error) = self.move_bucket(session, &bucket).await? {
-                    skipped = Some(bucket.last_second());
+            loop {
+                let (buckets, _) = self.first_buckets(session, skipped, Watching::No).await?;
+                if buckets.is_empty() {
+                    return refusal.map_or(Ok(()), Err);
+                }
+                if let Moved::Stuck(error) = self.move_buckets(session, &buckets).await? {
+                    skipped = last_second(&buckets);
                     refusal = refusal.or(error);
                 }
             }
-            refusal.map_or(Ok(()), Err)
         };
         Box::pin(async move { in_one_session(&self.store.client, move_in).await.map(drop) })
     }
 
-    /// Returns the earliest bucket after the second `skipped`, and the watches of the lists that
-    /// lead to it.
-    async fn first_bucket(
+    /// Returns the earliest bucket after the second `skipped`, followed by its next siblings, and the
+    /// watches of the lists that lead to them.
+    async fn first_buckets(
         &self,
         session: SessionId,
         skipped: Option<u64>,
         watching: Watching,
-    ) -> Result<(Option<Bucket>, Vec<CheckedWatcher>), Error> {
+    ) -> Result<(Vec<Bucket>, Vec<CheckedWatcher>), Error> {
         let store = self.store;
         let mut watches = Vec::new();
         // The earliest node is the last.
         let mut unvisited = vec![Bucket { path: self.path.clone(), number: 0, level: 0 }];
         while let Some(node) = unvisited.pop() {
             if node.level == LEVELS {
-                return Ok((Some(node), watches));
+                let siblings = unvisited.into_iter().rev().take_while(|sibling| sibling.level == LEVELS);
+                return Ok((std::iter::once(node).chain(siblings).take(BATCH_BUCKETS).collect(), watches));
             }
             let names = match watching {
                 Watching::No => store.children_if_exists(session, &node.path).await?,
@@ -254,7 +263,7 @@ impl Schedule<'_> {
                 }),
             };
             match names {
-                Some(names) if names.is_empty() && node.level > 0 => return Ok((Some(node), watches)),
+                Some(names) if names.is_empty() && node.level > 0 => return Ok((vec![node], watches)),
                 Some(names) => {
                     let children = names.iter().filter_map(|name| node.child(name));
                     let mut children = Vec::from_iter(children.filter(|child| Some(child.last_second()) > skipped));
@@ -270,30 +279,36 @@ impl Schedule<'_> {
                 None => {}
             }
         }
-        Ok((None, watches))
+        Ok((Vec::new(), watches))
     }
 
-    /// Moves the bucket's items in the order of their creation, and deletes it.
-    async fn move_bucket(&self, session: SessionId, bucket: &Bucket) -> Result<Moved, Error> {
+    /// Moves the items in the order of their buckets and their creation, and deletes the buckets.
+    async fn move_buckets(&self, session: SessionId, buckets: &[Bucket]) -> Result<Moved, Error> {
         let client = &self.store.client;
-        let mut moved = 0;
-        if bucket.level == LEVELS {
-            let store = self.bucket_at(&bucket.path);
-            let names = store.children_if_exists(session, &bucket.path).await?.unwrap_or_default();
-            let entries = Vec::from_iter(store.sorted_entries(names.iter()).into_iter().map(|entry| entry.name));
-            match self.move_items(session, &store, &entries).await? {
-                Moved::All(items) if items == names.len() => moved = items,
-                Moved::All(_) => return Ok(Moved::Stuck(None)),
-                other => return Ok(other),
-            }
+        let with_items = buckets.iter().filter(|bucket| bucket.level == LEVELS);
+        let stores = Vec::from_iter(with_items.map(|bucket| self.bucket_at(&bucket.path)));
+        let lists = join_all(Vec::from_iter(stores.iter().map(|store| store.children_if_exists(session, &store.path))));
+        let lists: Vec<_> =
+            lists.await.into_iter().map(|names| names.map(Option::unwrap_or_default)).collect::<Result<_, _>>()?;
+        let mut items = Vec::new();
+        for (store, names) in stores.iter().zip(&lists) {
+            items.extend(store.sorted_entries(names.iter()).into_iter().map(|entry| (store, entry.name)));
         }
-        match retry_in_session(client, || client.delete(&bucket.path).in_session(session)).await {
-            Err(error) if !matches!(error.code(), Some(ErrorCode::NoNode | ErrorCode::NotEmpty)) => Err(error),
-            _ => Ok(Moved::All(moved)),
-        }
+        let moved = match self.move_items(session, &items).await? {
+            Moved::Contended => return Ok(Moved::Contended),
+            Moved::All(items) if items < lists.iter().map(Children::len).sum() => Moved::Stuck(None),
+            moved => moved,
+        };
+        let delete = |path| retry_in_session(client, move || client.delete(path).in_session(session));
+        let deletes = Vec::from_iter(buckets.iter().map(|bucket| bucket.path.as_str()).map(delete));
+        let mut errors = join_all(deletes).await.into_iter().filter_map(Result::err);
+        errors
+            .find(|error| !matches!(error.code(), Some(ErrorCode::NoNode | ErrorCode::NotEmpty)))
+            .map_or(Ok(moved), Err)
     }
 
-    async fn move_items(&self, session: SessionId, bucket: &Store, names: &[&str]) -> Result<Moved, Error> {
+    /// `names` has the bucket and the name of each item.
+    async fn move_items(&self, session: SessionId, names: &[(&Store, &str)]) -> Result<Moved, Error> {
         let client = &self.store.client;
         let max_bytes = BATCH_BYTES.min(client.write_sizes().0 / 2);
         let mut refusal = None;
@@ -309,9 +324,9 @@ impl Schedule<'_> {
         let mut batch_items = FIRST_BATCH_ITEMS;
         while !unread.is_empty() {
             let batch = unread.split_off(..batch_items.min(unread.len())).unwrap_or_default();
-            let reads = Vec::from_iter(batch.iter().map(|name| self.read_item(session, bucket, name)));
+            let reads = Vec::from_iter(batch.iter().map(|(bucket, name)| self.read_item(session, bucket, name)));
             let mut items = Vec::new();
-            for (name, read) in batch.iter().zip(join_all(reads).await) {
+            for ((bucket, name), read) in batch.iter().zip(join_all(reads).await) {
                 match read {
                     Ok(Some(item)) => items.push(item),
                     Ok(None) => return Ok(Moved::Contended),
@@ -321,7 +336,7 @@ impl Schedule<'_> {
             let largest = items.iter().map(DueItem::bytes).max().unwrap_or(1);
             batch_items = (max_bytes / largest).clamp(1, BATCH_ITEMS);
             for items in items.chunks(batch_items) {
-                match self.move_batch(session, bucket, items).await {
+                match self.move_batch(session, items).await {
                     Ok(()) => {}
                     Err(error) if error.code() == Some(ErrorCode::NoNode) => return Ok(Moved::Contended),
                     Err(error) if matches!(error.kind(), ErrorKind::TooLarge { .. }) => {
@@ -348,7 +363,7 @@ impl Schedule<'_> {
     }
 
     /// Fails with `NoNode` if an item is gone. A resend of an applied transaction does that too.
-    async fn move_batch(&self, session: SessionId, bucket: &Store, items: &[DueItem]) -> Result<(), Error> {
+    async fn move_batch(&self, session: SessionId, items: &[DueItem]) -> Result<(), Error> {
         let store = self.store;
         let client = &store.client;
         let send = || client.multi().ops(items.iter().flat_map(DueItem::ops)).in_session(session);
@@ -362,7 +377,8 @@ impl Schedule<'_> {
                 return Err(error);
             }
             // The server has deleted the empty container, whose ACL the bucket has inherited.
-            store.ensure_like(&Model { path: bucket.path.clone(), containers: 1 }, &store.path).await?;
+            let bucket = path::parent(items[0].item.path()).unwrap_or(&self.path);
+            store.ensure_like(&Model { path: bucket.into(), containers: 1 }, &store.path).await?;
         };
         for (item, result) in items.iter().zip(results.into_iter().skip(1).step_by(2)) {
             if let OpResult::Created { path, .. } = result {
@@ -401,85 +417,11 @@ impl DueItem {
     }
 }
 
-fn set(due: &mut NextDue, value: NextDue) -> bool {
+fn last_second(buckets: &[Bucket]) -> Option<u64> {
+    buckets.last().map(Bucket::last_second)
+}
+
+pub(super) fn set(due: &mut NextDue, value: NextDue) -> bool {
     *due = value;
     true
-}
-
-/// The mover of a worker that takes items itself. It ends with the worker's last handle.
-#[derive(Debug)]
-pub(in crate::recipes::queue::work) struct BackgroundMover {
-    next_due: Observable<NextDue>,
-    task: OnceLock<Subscription<()>>,
-}
-
-impl Default for BackgroundMover {
-    fn default() -> Self {
-        Self { next_due: Observable::new(NextDue::Unknown), task: OnceLock::new() }
-    }
-}
-
-impl BackgroundMover {
-    /// Starts the task, unless it is running or the layout has no delayed items.
-    pub(in crate::recipes::queue::work) fn start(&self, store: &Store) {
-        if self.task.get().is_some() || Schedule::of(store).is_none() {
-            return;
-        }
-        let (publisher, subscription) = status_channel(&store.client, ());
-        if self.task.set(subscription).is_err() {
-            return;
-        }
-        let next_due = self.next_due.clone();
-        store.client.spawn(|client| {
-            let store = store.in_background(&client);
-            async move {
-                // A program that makes a handle for each take must still move what is due.
-                let is_needless = async {
-                    publisher.unsubscribed().await;
-                    next_due.wait_for(|due| (!matches!(due, NextDue::Unknown)).then_some(())).await;
-                };
-                first! {
-                    () = wait_for_close(&client) => {},
-                    () = is_needless => {},
-                    () = keep_moving(&store, &next_due) => {},
-                }
-            }
-        });
-    }
-
-    /// Moves due items now, unless the worker knows that none is due. For takes that return `None`.
-    pub(in crate::recipes::queue::work) async fn catch_up(&self, store: &Store) -> Result<(), Error> {
-        let Some(schedule) = Schedule::of(store) else { return Ok(()) };
-        let is_known = match self.next_due.get() {
-            NextDue::Unknown => false,
-            NextDue::NotBefore(time) => fresh_time(&store.client).await? < time,
-            NextDue::Never => true,
-        };
-        if !is_known {
-            let (_, due) = Box::pin(in_one_session(&store.client, |session| schedule.move_first_due(session))).await?;
-            // The task's knowledge lasts longer, because it watches.
-            if self.task.get().is_none() {
-                self.next_due.with(|known| *known = due);
-            }
-        }
-        Ok(())
-    }
-}
-
-async fn keep_moving(store: &Store, next_due: &Observable<NextDue>) {
-    let client: &Client = &store.client;
-    let Some(schedule) = Schedule::of(store) else { return };
-    let mut backoff = Backoff::LONG;
-    loop {
-        let error = schedule.move_when_due(next_due).await;
-        if client.ensure_open().is_err() {
-            return;
-        }
-        Report::DelaysStuck(error).emit(client, &schedule.path);
-        // This lets the task end without its handles, and makes a take look for itself.
-        next_due.update(|due| set(due, NextDue::NotBefore(client.driver_time())));
-        if backoff.wait(client).await.is_err() {
-            return;
-        }
-    }
 }

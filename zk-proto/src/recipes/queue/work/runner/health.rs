@@ -7,7 +7,6 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::{
-    SessionId,
     client::Error,
     code::CreateMode,
     recipes::{
@@ -19,7 +18,8 @@ use crate::{
             observable::Observable,
             orphans::new_node_guid,
             protected::{self, NodeSpec},
-            session::{ErrorClass, wait_for_session},
+            recheck::CheckedWatcher,
+            session::{ErrorClass, retry_in_session, wait_for_session},
         },
     },
 };
@@ -98,15 +98,13 @@ impl Health {
             mode: CreateMode::Ephemeral,
         };
         let node = protected::create(client, session, &spec).await?;
+        // The end of the session, or an operator, may delete the node.
+        let watch = || client.exists(node.path()).watch().in_session(session);
+        let (stat @ Some(_), watcher) = retry_in_session(client, watch).await? else { return Ok(()) };
+        let mut watcher = CheckedWatcher::of_data(client, node.path(), stat, watcher);
         first! {
             () = until_failing(true) => node.delete().await,
-            () = self.wait_for_end_of(session) => Ok(()),
+            _ = watcher.changed() => Ok(()),
         }
-    }
-
-    async fn wait_for_end_of(&self, session: SessionId) {
-        let client = &self.queue.store.client;
-        let mut states = client.states();
-        while states.next().await.is_some() && client.session() == Some(session) {}
     }
 }

@@ -77,7 +77,8 @@ impl<C: ValueCodec> WorkQueue<C> {
     /// * **A host is broken.** A runner is *failing* after eight failures in a row, or two if the
     ///   last was a job's final attempt. While another runner is not failing, its failures use no
     ///   attempt, and it leaves each job to the others for a second. A success ends that. So a job
-    ///   that always fails can get a few extra attempts. If all runners are failing, the jobs or a
+    ///   that always fails gets extra attempts, up to a minute apart, until another runner is free.
+    ///   If all runners are failing, the jobs or a
     ///   downstream service are at fault, and they continue at full speed.
     /// * **The servers are unreachable.** The runner waits, and continues in the next session.
     /// * **The server refuses an item,** for example by its ACL. The runner logs that, and skips the

@@ -43,14 +43,20 @@ impl RunningJob {
             .emit(&queue.store.client, &queue.path);
     }
 
-    /// Delays or diverts the job, which has now used that many `attempts`.
-    pub(super) async fn retry_or_divert(&self, error: &JobError, attempts: u32) -> Result<Settled, Error> {
+    /// Delays or diverts the job, which has now used that many `attempts`. A back-off lasts at least
+    /// `min_backoff`.
+    pub(super) async fn retry_or_divert(
+        &self,
+        error: &JobError,
+        attempts: u32,
+        min_backoff: Duration,
+    ) -> Result<Settled, Error> {
         let delay = match error.retry {
             Retry::Never => None,
             Retry::After(delay) => Some(delay),
             Retry::WithBackoff | Retry::Cancelled => {
                 let backoff = backoff_after(attempts);
-                Some(backoff + random_duration(&self.delivery.queue().store.client, backoff / 2))
+                Some(min_backoff.max(backoff + random_duration(&self.delivery.queue().store.client, backoff / 2)))
             }
         };
         match delay.filter(|_| attempts < self.max_attempts()) {

@@ -56,6 +56,10 @@ const SHORT_JOB_ROUND_TRIPS: u32 = 4;
 /// How long a failing runner leaves each entry to the others. It exceeds their longest back-off.
 const FAILING_PAUSE: Duration = Duration::from_secs(1);
 
+/// A failure that uses no attempt does not raise the job's back-off. So that grows with the time for
+/// which the runner has been failing, up to this.
+const LONGEST_EXCUSED_BACKOFF: Duration = Duration::from_secs(60);
+
 /// A job that ends sooner needs no watch on its claim. Its ack is still safe, as claims are counted.
 const WATCH_DELAY: Duration = Duration::from_millis(100);
 
@@ -136,6 +140,7 @@ struct Pace {
     round_trip: Duration,
     are_jobs_short: bool,
     failures_in_a_row: u32,
+    failing_since: Option<Instant>,
     /// Whether this runner is failing while another is not.
     is_yielding: bool,
 }
@@ -356,7 +361,7 @@ impl<'a> Slots<'a> {
             return Some(job);
         };
         self.settles.push(Box::pin(async move {
-            let result = job.retry_or_divert(&error, job.attempt() - 1).await;
+            let result = job.retry_or_divert(&error, job.attempt() - 1, Duration::ZERO).await;
             Event::Settled { job, has_healthy_peer: None, result }
         }));
         None
@@ -382,6 +387,7 @@ impl<'a> Slots<'a> {
 
     fn handle_success(&mut self, job: Arc<RunningJob>) {
         self.pace.failures_in_a_row = 0;
+        self.pace.failing_since = None;
         self.pace.is_yielding = false;
         self.health.note_success();
         if !job.is_acked() {
@@ -398,6 +404,13 @@ impl<'a> Slots<'a> {
         self.pace.failures_in_a_row = self.pace.failures_in_a_row.saturating_add(is_unexplained.into());
         let was_last_attempt = job.attempt() >= job.max_attempts();
         let is_doubtful = is_unexplained && self.health.note_failures(self.pace.failures_in_a_row, was_last_attempt);
+        let now = self.queue.store.client.driver_time();
+        let failing_for = if is_doubtful {
+            now.saturating_since(*self.pace.failing_since.get_or_insert(now))
+        } else {
+            Duration::ZERO
+        };
+        let excused_backoff = LONGEST_EXCUSED_BACKOFF.min(failing_for / 2);
         let health = self.health.clone();
         self.settles.push(Box::pin(async move {
             let mut has_healthy_peer = None;
@@ -405,7 +418,10 @@ impl<'a> Slots<'a> {
                 if is_doubtful {
                     has_healthy_peer = Some(health.has_healthy_peer().await?);
                 }
-                job.retry_or_divert(&error, job.attempt() - u32::from(has_healthy_peer == Some(true))).await
+                match has_healthy_peer {
+                    Some(true) => job.retry_or_divert(&error, job.attempt() - 1, excused_backoff).await,
+                    Some(false) | None => job.retry_or_divert(&error, job.attempt(), Duration::ZERO).await,
+                }
             };
             let result = result.await;
             Event::Settled { job, has_healthy_peer, result }
