@@ -156,6 +156,36 @@ async fn a_stop_just_as_the_job_returns_does_not_repeat_the_period() -> TestResu
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_deploy_cancels_no_job_of_a_runner_beside_the_periodic_job() -> TestResult {
+    let (cluster, producer) = cluster_and_client().await;
+    let mails = WorkQueue::new(&producer, "/mails")?;
+    mails.put_all(&[&b"mail"[..]; 40]).await?;
+    let (history, started, finished) = (History::default(), Mutex::new(0), Mutex::new(0));
+    let send = async |_| {
+        *started.lock().unwrap() += 1;
+        sleep_secs(20).await;
+        *finished.lock().unwrap() += 1;
+        Ok::<_, Error>(())
+    };
+
+    // Each process gets its signal in the middle of its second round of four jobs.
+    for _ in 0..5 {
+        let client = cluster.connect().await?;
+        let queue = WorkQueue::new(&client, "/mails")?;
+        tokio::select! {
+            ran = queue.work(send).concurrency(4).until(sleep_secs(30)) => ran?,
+            Err(error) = run_every(&client, PATH, PERIOD, async |turn| history.job(turn, 5).await) => Err(error)?,
+        }
+        client.close().await?;
+    }
+
+    assert_eq!((*started.lock().unwrap(), *finished.lock().unwrap()), (40, 40));
+    assert!(mails.is_empty().await?);
+    assert_eq!(history.events().finished, [0, 1]);
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
 async fn close_fails_if_it_cannot_record_a_success() {
     let (cluster, client) = cluster_and_client().await;
     let signal = Notify::new();
