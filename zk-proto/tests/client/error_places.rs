@@ -220,9 +220,11 @@ refused! { writes_and_shared_data_name_their_operation_and_path |c|
     "try_update" A, {} try_update(c, A, |_| Ok::<_, Error>(Change::set("")));
     "Update::run" A, {} Update::new(c, A).unwrap().run(|_| Change::set(""));
     "Update::try_run" A, {} Update::new(c, A).unwrap().try_run(|_| Ok::<_, Error>(Change::set("")));
-    "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| nodes.read(A).await.map(drop));
+    "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| nodes.write(A, ""));
+    // The function's own errors pass through unchanged.
+    "getData" A, {} transact(c, RetryPolicy::default(), async |nodes| nodes.read(A).await.map(drop));
     "AtomicNumber::get" A, {} number(c).get();
-    "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| number(c).get_in(nodes).await);
+    "AtomicNumber::get_in" A, {} transact(c, RetryPolicy::default(), async |nodes| number(c).get_in(nodes).await);
     "AtomicNumber::add" A, {} number(c).add(1);
     "AtomicNumber::set" A, {} number(c).set(1);
     "AtomicNumber::update" A, {} number(c).update(Some);
@@ -231,7 +233,7 @@ refused! { writes_and_shared_data_name_their_operation_and_path |c|
     "SharedValue::synced" A, {} value(c).synced();
     "SharedValue::caught_up" A, {} value(c).caught_up();
     "SharedValue::current" A, {} after_load(c, value(c), SharedValue::current);
-    "transact" A, {} transact(c, RetryPolicy::default(), async |nodes| value(c).get_in(nodes).await);
+    "SharedValue::get_in" A, {} transact(c, RetryPolicy::default(), async |nodes| value(c).get_in(nodes).await);
     "SharedValue::set" A, {} value(c).set(&1);
     "SharedValue::set_if_missing" A, {} value(c).set_if_missing(&1);
     "SharedValue::update" A, {} value(c).update(|_| Some(1));

@@ -62,7 +62,8 @@ fn a_copy_of_a_work_queue_has_its_delayed_items_with_their_keys_and_attempts() {
 
     stderr_of_success(zk.run("mirror /old /mirrored"));
     zk.ok("cp -r /old /copied");
-    zk.run_with_stdin("import /imported", zk.ok("export /old")).ok();
+    // The export warns that it omits the data version of `later`, on which the queue does not rely.
+    zk.run_with_stdin("import /imported", zk.run("export /old").stdout).ok();
 
     for copy in ["/mirrored", "/copied", "/imported"].map(queue) {
         copy.put_after(&"later".into(), Duration::from_hours(2)).wait().unwrap();

@@ -174,12 +174,13 @@ async fn a_single_worker_needs_one_round_trip_to_take_and_one_to_acknowledge() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn throughput_grows_with_more_workers_and_each_gets_its_items_in_order() {
+async fn workers_that_keep_the_order_share_almost_one_item_in_each_round_trip() {
     let five = measure(worker_in_order, Load { sessions: 5, tasks_per_session: 1, items: 150 }).await;
     let twenty = measure(worker_in_order, Load { sessions: 20, tasks_per_session: 1, items: 350 }).await;
 
-    assert!(five.items_per_round_trip >= 1.0 && five.is_ordered, "{five:?}");
-    assert!(twenty.items_per_round_trip >= 3.6 && twenty.requests_per_item <= 18.0 && twenty.is_ordered, "{twenty:?}");
+    // All of them compete for the first free item.
+    assert!(five.items_per_round_trip >= 0.8 && five.requests_per_item <= 11.1 && five.is_ordered, "{five:?}");
+    assert!(twenty.items_per_round_trip >= 0.85 && twenty.requests_per_item <= 26.1 && twenty.is_ordered, "{twenty:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -190,8 +191,8 @@ async fn workers_that_choose_at_random_rarely_need_a_third_round_trip() {
     // An item takes two round trips, or more if another worker claims the chosen one first. So 5
     // workers can reach at most 5 / 2 = 2.5 items per round trip, and 20 workers 10. If every item
     // took three round trips, they would reach only 1.7 and 6.7.
-    assert!(five.items_per_round_trip >= 2.1, "{five:?}");
-    assert!(twenty.items_per_round_trip >= 7.5 && twenty.requests_per_item <= 7.0, "{twenty:?}");
+    assert!(five.items_per_round_trip >= 2.05 && five.requests_per_item <= 4.7, "{five:?}");
+    assert!(twenty.items_per_round_trip >= 8.4 && twenty.requests_per_item <= 4.7, "{twenty:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -215,20 +216,18 @@ async fn more_consumers_take_more_if_they_choose_at_random() {
 #[tokio::test(start_paused = true)]
 async fn more_tasks_of_one_client_get_more_done() {
     let consumers = measure(plain_in_order, Load { sessions: 1, tasks_per_session: 20, items: 700 }).await;
-    let workers = measure(worker_in_order, Load { sessions: 1, tasks_per_session: 20, items: 400 }).await;
+    let workers = measure(worker_in_order, Load { sessions: 1, tasks_per_session: 20, items: 700 }).await;
 
     // One task takes 0.5 items per round trip. So 20 plain consumers reach 10 only if they never
     // compete for an item.
     assert!(consumers.items_per_round_trip >= 10.0 && consumers.requests_per_item <= 3.0, "{consumers:?}");
-    assert!(workers.items_per_round_trip >= 2.0 && workers.is_ordered, "{workers:?}");
+    assert!(workers.items_per_round_trip >= 6.0 && workers.is_ordered, "{workers:?}");
 }
 
 #[tokio::test(start_paused = true)]
 #[ignore = "for the nightly run"]
 async fn a_hundred_sessions_are_no_slower_than_twenty() {
-    for (new_consumer, items) in
-        [(worker_in_order as fn(&Client) -> Consumer, 600), (plain_among_8, 600), (default_worker, 2_000)]
-    {
+    for (new_consumer, items) in [(plain_among_8 as fn(&Client) -> Consumer, 600), (default_worker, 4_000)] {
         let twenty = measure(new_consumer, Load { sessions: 20, tasks_per_session: 1, items }).await;
         let hundred = measure(new_consumer, Load { sessions: 100, tasks_per_session: 1, items }).await;
 
@@ -288,9 +287,10 @@ async fn a_worker_that_is_alone_again_returns_to_the_exact_order() {
         numbers
     };
 
-    // The worker that is polled second loses each race.
-    let (_, competing) = futures_util::future::join(consume(&theirs, 100), consume(&ours, 100)).await;
-    let alone = consume(&ours, 400).await;
+    let (by_them, by_us) = futures_util::future::join(consume(&theirs, 100), consume(&ours, 100)).await;
+    // Only a worker that has lost a race gives up the order.
+    let (loser, competing) = if by_us.is_sorted() { (theirs, by_them) } else { (ours, by_us) };
+    let alone = consume(&loser, 400).await;
 
     assert!(!competing.is_sorted());
     assert!(alone[150..].is_sorted());

@@ -29,6 +29,13 @@ async fn divert_items(queue: &WorkQueue, count: usize) {
     }
 }
 
+/// Returns how many of the `events` report a moved item, and the others.
+fn count_moves(mut events: Vec<String>) -> (usize, Vec<String>) {
+    let moves =
+        events.extract_if(.., |event| event.starts_with("WARN item moved to the dead letters path=\"/app/q\" key="));
+    (moves.count(), events)
+}
+
 #[test]
 fn only_dead_letters_that_are_more_open_than_their_queue_warn_and_only_once() {
     let cases = [
@@ -51,7 +58,9 @@ fn only_dead_letters_that_are_more_open_than_their_queue_warn_and_only_once() {
                 divert_items(&WorkQueue::new(&env.client, "/q").unwrap(), 2).await;
             }
 
-            assert_eq!(recorder.take_above_debug(&env).await, expected, "{queue_acl:?}, {dead_acl:?}");
+            let (moves, others) = count_moves(recorder.take_above_debug(&env).await);
+            assert_eq!(moves, 4);
+            assert_eq!(others, expected, "{queue_acl:?}, {dead_acl:?}");
         });
     }
 }
@@ -63,7 +72,7 @@ fn a_queue_with_an_acl_protects_its_dead_letters_and_does_not_warn() {
 
         divert_items(&WorkQueue::new(&env.client, "/q").unwrap().acl(&private()), 1).await;
 
-        assert_eq!(recorder.take_above_debug(&env).await, [""; 0]);
+        assert_eq!(count_moves(recorder.take_above_debug(&env).await), (1, vec![]));
         let listed = env.other_client.get_children("/app/q-dead/entries").await;
         assert_eq!(listed.unwrap_err().code(), Some(ErrorCode::NoAuth));
     });
@@ -80,6 +89,6 @@ fn an_item_that_runs_out_of_attempts_warns_even_if_the_client_closes_at_once() {
         assert!(queue.try_take().await.unwrap().is_none());
         env.client.close().await.unwrap();
 
-        assert_eq!(recorder.take_above_debug(&env).await, [WARNING]);
+        assert_eq!(count_moves(recorder.take_above_debug(&env).await), (1, vec![WARNING.to_owned()]));
     });
 }

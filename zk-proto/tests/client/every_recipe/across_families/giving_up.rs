@@ -73,7 +73,7 @@ async fn hold_everything(client: &Client) -> Result<Vec<GivingUp>, Error> {
         TIMED_OUT, share = share => share.leave();
 
         OK, delivery = deliver().await? => delivery.nack();
-        OK, delivery = deliver().await? => delivery.nack_after(HOUR);
+        LOST, delivery = deliver().await? => delivery.nack_after(HOUR);
         LOST, delivery = deliver().await? => delivery.ack();
         LOST, delivery = deliver().await? => delivery.ack_with(async |_| Ok(()));
         LOST, delivery = deliver().await? => delivery.requeue_at_tail();

@@ -7,6 +7,7 @@
 //! A round has no time limit. If one hangs, the main process misses the next, and reports that.
 
 mod data;
+mod jobs;
 mod locks;
 mod membership;
 mod queues;
@@ -39,6 +40,8 @@ const SCRIPTS: &[(&str, Script)] = &[
     ("Barrier", |round| Box::pin(locks::barrier(round))),
     ("DoubleBarrier", |round| Box::pin(locks::double_barrier(round))),
     ("LeaderLatch, LeaderObserver", |round| Box::pin(locks::election(round))),
+    ("run_once", |round| Box::pin(jobs::once(round))),
+    ("run_every", |round| Box::pin(jobs::periodic(round))),
     ("Queue", |round| Box::pin(queues::queue(round))),
     ("PriorityQueue", |round| Box::pin(queues::priority_queue(round))),
     ("DelayQueue", |round| Box::pin(queues::delay_queue(round))),
