@@ -352,10 +352,12 @@ fn a_running_application_moves_between_two_real_ensembles() {
     let mut application = Application::default();
     let client = connect_as(&old.connect_string(), "bob:pw");
     application.run_rounds(&client, 10);
-    let mirror = format!("{AUTH_AS_SUPER} mirror / / --no-preserve-root --other {}", new.connect_string());
+    let mirror = format!("mirror / / --no-preserve-root --other {}", new.connect_string());
 
     // Mirror while the application works. After 30 rounds in all, its last id is 29.
-    let mut live_mirror = zk.start(&format!("{mirror} --follow"));
+    let mut follow = zk.command(&Vec::from_iter(mirror.split(' ').chain(["--follow"])));
+    follow.env("ZK_AUTH", "digest:super:test");
+    let mut live_mirror = crate::support::Running::of(follow);
     application.run_rounds(&client, 10);
     live_mirror.wait_for_stderr("following");
     application.run_rounds(&client, 10);
@@ -365,7 +367,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
     live_mirror.wait_for_exit();
     application.run_rounds(&client, 5);
     client.close().wait().unwrap();
-    stderr_of_success(zk.run(&format!("{mirror} --delete")));
+    stderr_of_success(zk.run(&format!("{AUTH_AS_SUPER} {mirror} --delete")));
 
     assert_eq!(zk.ok(&format!("{AUTH_AS_SUPER} diff / / --other {}", new.connect_string())), "");
 
