@@ -357,7 +357,7 @@ fn a_running_application_moves_between_two_real_ensembles() {
     // Mirror while the application works. After 30 rounds in all, its last id is 29.
     let mut follow = zk.command(&Vec::from_iter(mirror.split(' ').chain(["--follow"])));
     follow.env("ZK_AUTH", "digest:super:test");
-    let mut live_mirror = crate::support::Running::of(follow);
+    let mut live_mirror = Running::of(follow);
     application.run_rounds(&client, 10);
     live_mirror.wait_for_stderr("following");
     application.run_rounds(&client, 10);

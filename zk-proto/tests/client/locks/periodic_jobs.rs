@@ -161,7 +161,7 @@ async fn a_deploy_cancels_no_job_of_a_runner_beside_the_periodic_job() -> TestRe
     let mails = WorkQueue::new(&producer, "/mails")?;
     mails.put_all(&[&b"mail"[..]; 40]).await?;
     let (history, started, finished) = (History::default(), Mutex::new(0), Mutex::new(0));
-    let send = async |_| {
+    let send = async |_: Job<String>| {
         *started.lock().unwrap() += 1;
         sleep_secs(20).await;
         *finished.lock().unwrap() += 1;
@@ -171,7 +171,7 @@ async fn a_deploy_cancels_no_job_of_a_runner_beside_the_periodic_job() -> TestRe
     // Each process gets its signal in the middle of its second round of four jobs.
     for _ in 0..5 {
         let client = cluster.connect().await?;
-        let queue = WorkQueue::new(&client, "/mails")?;
+        let queue = WorkQueue::new(&client, "/mails")?.codec(Utf8);
         tokio::select! {
             ran = queue.work(send).concurrency(4).until(sleep_secs(30)) => ran?,
             Err(error) = run_every(&client, PATH, PERIOD, async |turn| history.job(turn, 5).await) => Err(error)?,

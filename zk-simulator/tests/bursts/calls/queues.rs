@@ -8,7 +8,7 @@
 //! * `in_turn`: consumers take turns through a lock.
 //! * `kept`: the queue is filled with so many items that the consumer caches its child list.
 
-use zk_proto::recipes::queue::*;
+use zk_proto::recipes::{Raw, queue::*};
 
 use super::*;
 

@@ -5,7 +5,7 @@ use std::{cell::Cell, future::pending, time::Duration};
 use futures_util::future::try_join_all;
 use zk_proto::{
     client::Error,
-    recipes::{JobError, WorkQueue, run_every},
+    recipes::{JobError, Utf8, WorkQueue, run_every},
 };
 
 use crate::run::{Fallible, Run, ensure, with_background};
@@ -15,14 +15,15 @@ const PATH: &str = "/jobs";
 /// Three runners with four slots each do 150 jobs of 20 ms.
 pub(super) async fn backlog(run: &Run) -> Fallible {
     let count = run.scaled(150);
-    do_jobs(run, count, 0, async |queue| queue.put_all(&vec![&b"job"[..]; count]).await).await
+    do_jobs(run, count, 0, async |queue| queue.put_all(&vec!["job".to_owned(); count]).await).await
 }
 
 /// Twenty jobs are put with a delay, and each fails once.
 pub(super) async fn delayed(run: &Run) -> Fallible {
     let count = run.scaled(20);
+    let job = &"job".to_owned();
     do_jobs(run, count, 1, async |queue| {
-        try_join_all((0..count).map(|_| queue.put_after(b"job", Duration::from_secs(1)))).await.map(drop)
+        try_join_all((0..count).map(|_| queue.put_after(job, Duration::from_secs(1)))).await.map(drop)
     })
     .await
 }
@@ -32,12 +33,12 @@ async fn do_jobs(
     run: &Run,
     count: usize,
     failures: u32,
-    put: impl AsyncFnOnce(&WorkQueue) -> Result<(), Error>,
+    put: impl AsyncFnOnce(&WorkQueue<Utf8>) -> Result<(), Error>,
 ) -> Fallible {
-    let queue = WorkQueue::new(&run.unmetered_client, PATH)?;
+    let queue = WorkQueue::new(&run.unmetered_client, PATH)?.codec(Utf8);
     let done = &Cell::new(0);
     let runner = async |client| -> Fallible {
-        let worker = WorkQueue::new(&client, PATH)?.work(async |job| {
+        let worker = WorkQueue::new(&client, PATH)?.codec(Utf8).work(async |job| {
             run.sleep_ms(20).await;
             if job.attempt() <= failures {
                 return Err(JobError::retry_after(Duration::from_secs(1), "not yet"));
