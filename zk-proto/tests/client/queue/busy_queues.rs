@@ -275,9 +275,11 @@ async fn a_worker_takes_an_urgent_item_before_its_watch_event_arrives() {
 #[tokio::test(start_paused = true)]
 async fn a_worker_that_is_alone_again_returns_to_the_exact_order() {
     let cluster = cluster_v3_8();
-    let [ours, theirs] =
-        [cluster.connect().await, cluster.connect().await].map(|client| default_worker(&client.unwrap()));
-    ours.fill(600).await;
+    let mut workers = Vec::new();
+    for _ in 0..10 {
+        workers.push(default_worker(&cluster.connect().await.unwrap()));
+    }
+    workers[0].fill(600).await;
     cluster.delay_replies(ROUND_TRIP);
     let consume = async |worker: &Consumer, items| {
         let mut numbers = Vec::new();
@@ -287,11 +289,9 @@ async fn a_worker_that_is_alone_again_returns_to_the_exact_order() {
         numbers
     };
 
-    let (by_them, by_us) = futures_util::future::join(consume(&theirs, 100), consume(&ours, 100)).await;
-    // Only a worker that has lost a race gives up the order.
-    let (loser, competing) = if by_us.is_sorted() { (theirs, by_them) } else { (ours, by_us) };
-    let alone = consume(&loser, 400).await;
+    let competing = futures_util::future::join_all(workers.iter().map(|worker| consume(worker, 20))).await;
+    let loser = competing.iter().position(|numbers| !numbers.is_sorted()).expect("a worker has given up the order");
+    let alone = consume(&workers[loser], 400).await;
 
-    assert!(!competing.is_sorted());
     assert!(alone[150..].is_sorted());
 }

@@ -78,11 +78,6 @@ impl<'a> Fleet<'a> {
         Self { run, lifetimes, measured: now + WARM_UP..last_start + AFTERMATH, downstream_failure }
     }
 
-    /// Returns the number of processes after the event.
-    pub(super) fn final_size(&self) -> usize {
-        self.lifetimes.iter().filter(|lifetime| lifetime.stop.is_none()).count()
-    }
-
     pub(super) fn is_downstream_up(&self) -> bool {
         self.downstream_failure.as_ref().is_none_or(|failure| !failure.contains(&self.run.now()))
     }

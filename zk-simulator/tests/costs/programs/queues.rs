@@ -4,6 +4,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
+    future::pending,
     time::{Duration, SystemTime},
 };
 
@@ -11,7 +12,7 @@ use futures_util::future::try_join_all;
 use zk_proto::{
     Instant,
     client::{Client, Error},
-    recipes::{DelayQueue, IdQueue, Item, LockStatus, PriorityQueue, Queue, WorkQueue},
+    recipes::{DelayQueue, IdQueue, Item, JobError, LockStatus, PriorityQueue, Queue, Raw, WorkQueue},
 };
 
 use super::holders::work_under_guard;
@@ -112,7 +113,7 @@ pub(super) async fn flood(run: &Run) -> Fallible {
     Jobs::new(run).await?.serve(load, items_to_take).await
 }
 
-/// One of three workers breaks, and then rejects every item. The healthy workers must finish each
+/// One of three runners breaks, and then rejects every item. The healthy workers must finish each
 /// item before five failures divert it to the dead letters.
 pub(super) async fn failing_worker(run: &Run) -> Fallible {
     const ITEMS: usize = 20;
@@ -120,9 +121,8 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
     let jobs = Jobs::new(run).await?;
     let broken_worker = Cell::new(None);
     let worker = async |(number, client): (usize, Client)| -> Fallible {
-        let queue = WorkQueue::new(&client, PATH)?.divert_after(5);
-        loop {
-            let delivery = queue.take().await?;
+        let queue = WorkQueue::new(&client, PATH)?.codec(Raw).divert_after(5);
+        let runner = queue.work(async |job| {
             // Break the worker that gets the sixth item. This is the hardest case for the queue,
             // because a worker that has won the race for an item is the most likely to win again.
             if jobs.taken.get() >= ITEMS_BEFORE_BREAKING && broken_worker.get().is_none() {
@@ -130,13 +130,14 @@ pub(super) async fn failing_worker(run: &Run) -> Fallible {
             }
             if broken_worker.get() == Some(number) {
                 run.sleep_ms(20).await;
-                run.measure_call(delivery.nack()).await;
-            } else {
-                record_taken(run, delivery.item(), &jobs.taken)?;
-                run.sleep_ms(100).await;
-                run.record_call_outcome(delivery.ack().await.is_ok());
+                return Err(JobError::from("the disk is full"));
             }
-        }
+            run.record_wait_since(Instant::from_nanos(u64::from_be_bytes(job[..].try_into()?)));
+            jobs.taken.update(|taken| taken + 1);
+            run.sleep_ms(100).await;
+            Ok(())
+        });
+        Ok(runner.until(pending::<()>()).await?)
     };
     let all_workers = try_join_all(run.connect_clients(3).await?.into_iter().enumerate().map(worker));
     with_background(all_workers, async {
