@@ -19,7 +19,7 @@ enum Guard {
     Writer(WriteGuard),
     Locks(MultiLockGuard),
     Lease(Lease),
-    Delivery(Delivery),
+    Delivery(Box<Delivery>),
 }
 
 impl Guard {
@@ -65,7 +65,7 @@ fn with_each_guard(script: impl AsyncFn(&TestEnv, Guard)) {
                 Kind::Delivery => {
                     let queue = WorkQueue::new(client, "/q").unwrap();
                     assert_eq!(queue.put(b"job").await, Ok(()));
-                    Guard::Delivery(queue.take().await.unwrap())
+                    Guard::Delivery(Box::new(queue.take().await.unwrap()))
                 }
             };
             // Lets the guard's background task start before the script injects a fault.

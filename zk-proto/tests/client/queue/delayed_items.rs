@@ -1,5 +1,7 @@
 //! Delayed items, and dead letters.
 
+use std::time::Duration;
+
 use tokio::time::{Instant, sleep, timeout};
 use zk_proto::{
     Client, ErrorKind,
@@ -14,7 +16,7 @@ use crate::support::{
 };
 
 /// Due times round up to a second, and the mover pauses for up to a quarter.
-const LATENESS: std::time::Duration = std::time::Duration::from_millis(1_300);
+const LATENESS: Duration = Duration::from_millis(1_300);
 
 fn queue(client: &Client) -> WorkQueue {
     WorkQueue::new(client, "/mails").unwrap().divert_after(3)
@@ -88,7 +90,7 @@ async fn every_kind_of_take_finds_an_item_that_became_due_without_a_worker() {
         let queue = queue(&client);
         let delivery = match kind {
             "take" => timeout(SECOND, queue.take()).await.unwrap().ok(),
-            "take_timeout" => queue.take_timeout(SECOND * 0).await.unwrap(),
+            "take_timeout" => queue.take_timeout(Duration::ZERO).await.unwrap(),
             _ => queue.try_take().await.unwrap(),
         };
 
@@ -144,8 +146,8 @@ async fn len_counts_delayed_items_and_end_delays_moves_them_in_order() {
         for number in (1..=600).rev() {
             queue.put_after(&number.to_string(), 3 * SECOND * number).await.unwrap();
         }
-        queue.put_after(&"never".into(), std::time::Duration::MAX).await.unwrap();
-        queue.put_after(&"now".into(), SECOND * 0).await.unwrap();
+        queue.put_after(&"never".into(), Duration::MAX).await.unwrap();
+        queue.put_after(&"now".into(), Duration::ZERO).await.unwrap();
         let before = request_count(&cluster);
 
         assert_eq!(queue.len().await, Ok(602), "{version:?}");
