@@ -279,13 +279,13 @@ impl Worker<JobScript> {
 
     async fn handle(&self, job: &Job<String>, runner: &Runner) -> Result<(), JobError> {
         let text = job.as_str();
-        self.check_start(job);
         let handler = Handler {
             job: text.to_owned(),
             worker: self.clone(),
             session: self.client.session(),
             started_at: self.now(),
         };
+        self.check_start(job, &handler);
         let registered = self.shared.handlers.add(self, handler);
         if runner.is_broken && !self.have_faults_ended() {
             runner.failures_in_a_row.update(|failures| failures + 1);
@@ -320,7 +320,7 @@ impl Worker<JobScript> {
         error
     }
 
-    fn check_start(&self, job: &Job<String>) {
+    fn check_start(&self, job: &Job<String>, own: &Handler) {
         let text = job.as_str();
         self.note(|| format!("begins attempt {} of {text}", job.attempt()));
         self.count_if(job.attempt() > 1, "retried");
@@ -331,7 +331,9 @@ impl Worker<JobScript> {
         if job.attempt() > owed_attempts {
             self.fail("attempts", format!("{text} has attempt {}, but owes only {owed_attempts}", job.attempt()));
         }
-        let is_rival = |other: &Handler| other.job == text && !other.may_not_know_of_loss();
+        // The reply to a claim can arrive after its session has ended, so either can be the old holder.
+        let is_rival =
+            |other: &Handler| other.job == text && ![own, other].into_iter().any(Handler::may_not_know_of_loss);
         if let Some(other) = self.shared.handlers.all().into_iter().find(|other| is_rival(other)) {
             self.fail("held twice", format!("{text} is still running in P{}", other.worker.process_number()));
         }
