@@ -75,7 +75,8 @@ fn drain_queue(client: &Client, session: usize) {
 }
 
 fn drain_work_queue(client: &Client, session: usize, folder: &Path) {
-    let queue = WorkQueue::new(client, "/work").unwrap();
+    // The script checks the order, which competing workers give up by default.
+    let queue = WorkQueue::new(client, "/work").unwrap().among(1);
     while let Some(delivery) = queue.try_take().wait().unwrap() {
         let item = String::from_utf8_lossy(&delivery.item().data()).into_owned();
         critical_section(&folder.join(&item), Duration::from_millis(1));
