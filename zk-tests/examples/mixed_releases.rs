@@ -26,7 +26,7 @@ fn main() {
         let item = format!("{name}-{number}");
         let put = match recipe.as_str() {
             "queue" => Queue::new(&clients[0], "/queue").unwrap().put(item.as_bytes()).wait(),
-            "work" => WorkQueue::new(&clients[0], "/work").unwrap().put(item.as_bytes()).wait(),
+            "work" | "work-in-order" => work_queue(&clients[0]).put(item.as_bytes()).wait(),
             // A lock needs no items.
             _ => break,
         };
@@ -40,7 +40,8 @@ fn main() {
             scope.spawn(move || match recipe.as_str() {
                 "lock" => use_lock(client, session, Path::new(folder)),
                 "queue" => drain_queue(client, session),
-                _ => drain_work_queue(client, session, Path::new(folder)),
+                "work" => drain_work_queue(&work_queue(client), session, Path::new(folder)),
+                _ => drain_work_queue(&work_queue(client).among(1), session, Path::new(folder)),
             });
         }
     });
@@ -74,9 +75,11 @@ fn drain_queue(client: &Client, session: usize) {
     }
 }
 
-fn drain_work_queue(client: &Client, session: usize, folder: &Path) {
-    // The script checks the order, which competing workers give up by default.
-    let queue = WorkQueue::new(client, "/work").unwrap().among(1);
+fn work_queue(client: &Client) -> WorkQueue {
+    WorkQueue::new(client, "/work").unwrap()
+}
+
+fn drain_work_queue(queue: &WorkQueue, session: usize, folder: &Path) {
     while let Some(delivery) = queue.try_take().wait().unwrap() {
         let item = String::from_utf8_lossy(&delivery.item().data()).into_owned();
         critical_section(&folder.join(&item), Duration::from_millis(1));
