@@ -26,7 +26,7 @@ fn main() {
         let item = format!("{name}-{number}");
         let put = match recipe.as_str() {
             "queue" => Queue::new(&clients[0], "/queue").unwrap().put(item.as_bytes()).wait(),
-            "work" | "work-in-order" => work_queue(&clients[0]).put(item.as_bytes()).wait(),
+            "work" => WorkQueue::new(&clients[0], "/work").unwrap().put(item.as_bytes()).wait(),
             // A lock needs no items.
             _ => break,
         };
@@ -40,8 +40,7 @@ fn main() {
             scope.spawn(move || match recipe.as_str() {
                 "lock" => use_lock(client, session, Path::new(folder)),
                 "queue" => drain_queue(client, session),
-                "work" => drain_work_queue(&work_queue(client), session, Path::new(folder)),
-                _ => drain_work_queue(&work_queue(client).among(1), session, Path::new(folder)),
+                _ => drain_work_queue(client, session, Path::new(folder)),
             });
         }
     });
@@ -75,11 +74,10 @@ fn drain_queue(client: &Client, session: usize) {
     }
 }
 
-fn work_queue(client: &Client) -> WorkQueue {
-    WorkQueue::new(client, "/work").unwrap()
-}
-
-fn drain_work_queue(queue: &WorkQueue, session: usize, folder: &Path) {
+fn drain_work_queue(client: &Client, session: usize, folder: &Path) {
+    let queue = WorkQueue::new(client, "/work").unwrap();
+    // Not an argument, because the copies of this program in earlier releases get the same ones.
+    let queue = if env::var("VARIANT").is_ok_and(|variant| variant == "in-order") { queue.among(1) } else { queue };
     while let Some(delivery) = queue.try_take().wait().unwrap() {
         let item = String::from_utf8_lossy(&delivery.item().data()).into_owned();
         critical_section(&folder.join(&item), Duration::from_millis(1));
