@@ -9,6 +9,31 @@ async fn put_and_take(queue: &WorkQueue) -> Delivery {
     queue.take().await.unwrap()
 }
 
+/// A put with a receipt is a transaction, which the caller has not asked for.
+#[test]
+fn a_refused_put_reports_the_refusal_without_its_transaction() {
+    run(async |env| {
+        let work_queue = WorkQueue::new(&env.client, "/work").unwrap();
+        let queue = Queue::new(&env.client, "/plain").unwrap();
+        assert_eq!((work_queue.put(b"first").await, queue.put(b"first").await), (Ok(()), Ok(())));
+        env.forbid("/work/entries", Perms::CREATE).await;
+        env.forbid("/plain", Perms::CREATE).await;
+
+        let errors = [work_queue.put(b"second").await.unwrap_err(), queue.put(b"second").await.unwrap_err()];
+
+        assert_eq!(errors.each_ref().map(Error::kind), [&ErrorKind::Server(ErrorCode::NoAuth); 2]);
+        let starts = [
+            r#"WorkQueue::put "/work": create "/work/entries/e-100000000-"#,
+            r#"Queue::put "/plain": create "/plain/e-"#,
+        ];
+        for (error, start) in errors.iter().zip(starts) {
+            let message = error.to_string();
+            let uuid = &message[start.len()..][..36];
+            assert_eq!(message, format!(r#"{start}{uuid}-": permission missing; check the ACL and the password"#));
+        }
+    });
+}
+
 /// An ack is a transaction that checks the worker's claim node, and deletes the item and the claim.
 /// Losing its reply must not hide that the server has refused it.
 #[test]
