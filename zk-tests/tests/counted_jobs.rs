@@ -9,18 +9,19 @@ use std::{
     cell::Cell,
     collections::BTreeSet,
     env,
-    fs::{self, File},
     io::{self, Write},
-    path::PathBuf,
-    process::{self, Child, Command, Stdio},
+    process::{self, Command},
     thread,
     time::{Duration, Instant},
 };
 
 use futures_util::future::try_join_all;
 use zk_blocking::Wait;
-use zk_testing::ensemble::{Builder, Ensemble};
-use zk_tests::program::wait_until;
+use zk_testing::ensemble::Ensemble;
+use zk_tests::{
+    fleet::{Process, STEP_LIMIT, start_ensemble, this_test, wait_for_end_of_input},
+    program::wait_until,
+};
 use zk_tokio::{
     Client, Error,
     recipes::{AtomicNumber, JobError, Transaction, Utf8, WorkQueue},
@@ -35,8 +36,6 @@ const COUNTER: &str = "/done";
 
 /// The longest time for all jobs. Most of it is for a loaded machine.
 const RUN_LIMIT: Duration = Duration::from_secs(600);
-/// The longest time for one call, an election or a worker's shutdown.
-const STEP_LIMIT: Duration = Duration::from_secs(60);
 
 /// The environment of a worker: its connect string, and the name of its [`Finish`].
 const SERVERS_VARIABLE: &str = "ZK_TEST_WORKER_SERVERS";
@@ -178,12 +177,13 @@ struct Run {
 impl Run {
     /// Returns when all workers are connected. They have not begun.
     fn start(finish: Finish, workers: usize) -> Self {
-        // With the default tick of the tests, a follower on a loaded machine can lose its leader.
-        let ensemble = Builder::new().tick_time(Duration::from_secs(2)).start_ensemble(3).unwrap();
+        let ensemble = start_ensemble();
         let servers = ensemble.connect_string();
         let client = zk_blocking::builder(&servers).unwrap().request_timeout(STEP_LIMIT).connect().wait().unwrap();
         let workers: Vec<_> = (0..workers).map(|index| Worker::start(index, &servers, finish)).collect();
-        wait_until("all workers are connected", || workers.iter().all(|worker| worker.log().contains("ready\n")));
+        wait_until("all workers are connected", || {
+            workers.iter().all(|worker| worker.process.log().contains("ready\n"))
+        });
         Self { workers, client, ensemble, deadline: Instant::now() + RUN_LIMIT }
     }
 
@@ -209,8 +209,8 @@ impl Run {
     /// Returns the log of the killed worker.
     fn restart_worker(&mut self, index: usize) -> String {
         let worker = &mut self.workers[index];
-        worker.kill();
-        let log = worker.log();
+        worker.process.kill();
+        let log = worker.process.log();
         *worker = Worker::start(index, &self.ensemble.connect_string(), worker.finish);
         worker.begin();
         log
@@ -224,7 +224,7 @@ impl Run {
 
     /// Asserts that each worker exits with success, and returns their logs.
     fn stop_workers(&mut self) -> Vec<String> {
-        self.workers.iter_mut().for_each(|worker| worker.process.stdin = None);
+        self.workers.iter_mut().for_each(|worker| worker.process.end_input());
         self.workers.iter_mut().map(Worker::stop).collect()
     }
 
@@ -234,58 +234,29 @@ impl Run {
     }
 }
 
-/// A worker process. Dropping it kills the process.
 struct Worker {
-    process: Child,
-    log: PathBuf,
+    process: Process,
     finish: Finish,
 }
 
 impl Worker {
     fn start(index: usize, servers: &str, finish: Finish) -> Self {
-        let test = thread::current().name().expect("a test's thread has its name").to_owned();
-        let log = PathBuf::from(format!("{}/{test}-{index}.log", env!("CARGO_TARGET_TMPDIR")));
-        let (program, args) = match finish {
-            Finish::Released => (env::var(RELEASED_VARIABLE).expect(RELEASED_VARIABLE).into(), vec![servers]),
-            _ => (env::current_exe().unwrap(), vec![&test, "--exact", "--ignored", "--nocapture"]),
-        };
-        let process = Command::new::<PathBuf>(program)
-            .args(args)
-            .env(SERVERS_VARIABLE, servers)
-            .env(FINISH_VARIABLE, finish.name())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::null())
-            .stderr(File::create(&log).unwrap())
-            .spawn()
-            .unwrap();
-        Self { process, log, finish }
+        let mut command = this_test();
+        if finish == Finish::Released {
+            command = Command::new(env::var(RELEASED_VARIABLE).expect(RELEASED_VARIABLE));
+            command.arg(servers);
+        }
+        command.env(SERVERS_VARIABLE, servers).env(FINISH_VARIABLE, finish.name());
+        Self { process: Process::start(&mut command, env!("CARGO_TARGET_TMPDIR"), index), finish }
     }
 
     fn begin(&mut self) {
-        self.process.stdin.as_ref().unwrap().write_all(b"\n").unwrap();
+        self.process.send_line();
     }
 
     /// Asserts that the worker exits with success, and returns its log.
     fn stop(&mut self) -> String {
-        assert!(self.process.wait().unwrap().success(), "{}", self.log());
-        self.log()
-    }
-
-    fn kill(&mut self) {
-        assert_eq!(self.process.try_wait().unwrap(), None, "{}", self.log());
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(&self.log).unwrap()
-    }
-}
-
-impl Drop for Worker {
-    fn drop(&mut self) {
-        _ = self.process.kill();
-        _ = self.process.wait();
+        self.process.wait_for_success()
     }
 }
 
@@ -351,13 +322,4 @@ async fn work(servers: &str, is_counted: bool) -> Result<(), Error> {
     }
     eprintln!("attempts {}", attempts.get());
     client.close().await
-}
-
-/// Also limits the rest of the worker's life, in case the test has died with its servers.
-fn wait_for_end_of_input() {
-    _ = io::copy(&mut io::stdin(), &mut io::sink());
-    thread::spawn(|| {
-        thread::sleep(STEP_LIMIT);
-        process::exit(1);
-    });
 }
