@@ -17,7 +17,7 @@ jobs:
           - old-servers keeper solr
           - sessions without-hooks commands simulator server-memory
           - injected-bugs interleavings chaos-injected-bugs
-          - long-client-tests losses slow-leader counted-jobs soak chaos
+          - long-client-tests losses slow-leader counted-jobs periodic-job soak chaos
           - bursts prometheus backups credentials upgrades
           - windows 32-bit
           - fuzz
