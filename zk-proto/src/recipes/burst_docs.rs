@@ -13,6 +13,17 @@ macro_rules! burst_docs {
              few thousand in one session."
         )
     };
+    (shares_contender) => {
+        "# Many calls at once\n\n\
+         The calls of one client for one path [share a contender](crate::recipes::Lock#many-tasks), so their number \
+         does not raise the cost of each. Calls for different paths each have an ephemeral node, so run at most \
+         [a few thousand](crate::recipes#many-calls-at-once) of those in one session."
+    };
+    (takes_turns) => {
+        "# Many calls at once\n\n\
+         The calls of one client for one node take turns, so they do not make each other retry. A call waits for its \
+         turn for at most half of its time limit, and a call that is no longer polled is skipped."
+    };
     (conflicts) => {
         burst_docs!(
             "Calls that write the same node make each other retry, so `n` of them take up to `n²` attempts. Run at \

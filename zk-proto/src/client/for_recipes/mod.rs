@@ -19,6 +19,7 @@
 
 mod closures;
 mod counts;
+mod created_paths;
 mod end_hook;
 mod handle;
 mod late_writes;

@@ -4,8 +4,8 @@ use core::task::Waker;
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::{
-    NodeLedger, closures::Closures, counts::RecipeCounts, refusals::Refusals, shared_values::SharedValues,
-    validity::Lapses, waiters::Waiters, warnings::Warnings, write_limits::WriteLimits,
+    NodeLedger, closures::Closures, counts::RecipeCounts, created_paths::CreatedPaths, refusals::Refusals,
+    shared_values::SharedValues, validity::Lapses, waiters::Waiters, warnings::Warnings, write_limits::WriteLimits,
 };
 use crate::{
     SessionId, Zxid,
@@ -40,6 +40,7 @@ pub(in crate::client) struct RecipeState {
     pub(super) steps: Vec<ThreadId>,
     pub(in crate::client) closures: Closures,
     pub(super) waiters: Waiters,
+    pub(super) created_paths: Option<Box<CreatedPaths>>,
     pub(super) refusals: Refusals,
     pub(super) write_limits: WriteLimits,
     pub(super) warnings: Warnings,

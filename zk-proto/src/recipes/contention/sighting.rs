@@ -13,7 +13,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sighting(Option<Arc<Mutex<Option<Seen>>>>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Seen {
     Rival,
     /// A contender of another recipe, with the error that names it.
@@ -31,6 +31,15 @@ impl Sighting {
 
     pub(super) fn record_foreign(&self, error: Error) {
         self.replace(Some(Seen::Foreign(error)));
+    }
+
+    /// Records what the contender has seen for which this call has waited.
+    pub(crate) fn copy_from(&self, shared: &Self) {
+        let Some(record) = shared.0.as_ref().filter(|_| self.0.is_some()) else { return };
+        let seen = record.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if seen.is_some() {
+            self.replace(seen);
+        }
     }
 
     /// Waits for `future` for at most `limit`. Then returns `None` if the call has seen a rival.

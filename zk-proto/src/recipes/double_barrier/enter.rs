@@ -111,6 +111,7 @@ impl DoubleBarrier {
             parent: &self.path,
             has_outer_container: false,
             has_persistent_parent: true,
+            deletes_new_parent: false,
             prefix: &name,
             is_unique: true,
             data: &self.data,

@@ -273,7 +273,7 @@ impl<C: ValueCodec> SharedMap<C> {
     /// valid path; [`ErrorKind::NotAValue`](crate::ErrorKind::NotAValue) when the codec cannot
     /// encode the value, encodes it as [zero bytes](Self#on-the-server), or could not read it back.
     ///
-    #[doc = burst_docs!(conflicts)]
+    #[doc = burst_docs!(takes_turns)]
     pub async fn set(&self, key: &str, value: &C::Value) -> Result<Option<Stat>, Error> {
         const OPERATION: &str = "SharedMap::set";
         let (update, set) = self.prepare_set(OPERATION, key, value)?;

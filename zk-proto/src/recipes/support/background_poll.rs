@@ -6,40 +6,65 @@
 
 use std::{
     future::poll_fn,
-    task::{Context, Poll},
+    task::{Context, Poll, Waker},
 };
 
 use super::{
     futures::{BoxFuture, first},
     observable::{Observable, Status, Subscription, standalone_channel},
+    session::{client_ended_error, wait_for_close},
 };
-use crate::client::Client;
+use crate::client::{Client, Error};
 
-/// Starts `future`, and lets a background task poll it from then on. Returns its output, or `None`
-/// if the client ends first. Dropping the call drops `future` or its output.
-pub(super) async fn poll_in_background<T: Send + 'static>(
-    client: &Client,
-    mut future: BoxFuture<'static, T>,
-) -> Option<T> {
-    // The caller makes the first poll, so that the future's request is queued before any that the
-    // caller makes later.
-    if let Poll::Ready(output) = poll_once(&mut future).await {
-        return Some(output);
-    }
-    // A shared cell that both sides change. Each side is woken when the other drops its end.
-    let (publisher, subscription) = standalone_channel(Progress { future: Some(future), output: None });
-    let caller = CancelOnDrop(subscription);
-    client.spawn(|_| async move {
-        first! {
-            () = publisher.unsubscribed() => {},
-            output = poll_fn(|cx| poll_future(&publisher, cx)) => publisher.with(|shared| shared.output = Some(output)),
+/// A future that a background task polls. Dropping this drops the future or its output at once, so
+/// that a request that is still in the send queue is withdrawn.
+pub(crate) struct BackgroundPoll<T>(Subscription<Progress<T>>);
+
+impl<T: Send + 'static> BackgroundPoll<T> {
+    /// Makes the first poll itself, so that the future's request is queued before any that the caller
+    /// makes later.
+    pub(crate) fn start(client: &Client, mut future: BoxFuture<'static, T>) -> Self {
+        if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return Self(standalone_channel(Progress { future: None, output: Some(output) }).1);
         }
-    });
-    caller.0.wait_for_or_end(|shared| shared.output.take()).await
+        // A shared cell that both sides change. Each side is woken when the other drops its end.
+        let (publisher, subscription) = standalone_channel(Progress { future: Some(future), output: None });
+        client.spawn(|_| async move {
+            first! {
+                () = publisher.unsubscribed() => {},
+                output = poll_fn(|cx| poll_future(&publisher, cx)) => publisher.with(|shared| shared.output = Some(output)),
+            }
+        });
+        Self(subscription)
+    }
+
+    /// Returns `None` if the client ends first.
+    pub(crate) async fn output(self) -> Option<T> {
+        self.0.wait_for_or_end(|shared| shared.output.take()).await
+    }
 }
 
-async fn poll_once<T>(future: &mut BoxFuture<'static, T>) -> Poll<T> {
-    poll_fn(|cx| Poll::Ready(future.as_mut().poll(cx))).await
+impl<T> Drop for BackgroundPoll<T> {
+    fn drop(&mut self) {
+        drop(self.0.with(|shared| (shared.future.take(), shared.output.take())));
+    }
+}
+
+/// Runs a `step` that takes a recipe's internal lock. If only the caller polled it, a caller that
+/// stops doing so would block all other clients.
+pub(crate) async fn run_in_background<T: Send + 'static>(
+    client: &Client,
+    step: impl Future<Output = Result<T, Error>> + Send + Sync + 'static,
+) -> Result<T, Error> {
+    let own_client = client.clone();
+    let unless_closed = async move {
+        first! {
+            result = step => Some(result),
+            () = wait_for_close(&own_client) => None,
+        }
+    };
+    let result = BackgroundPoll::start(client, Box::pin(unless_closed)).output().await;
+    result.flatten().unwrap_or_else(|| Err(client_ended_error(client)))
 }
 
 struct Progress<T> {
@@ -62,14 +87,4 @@ fn poll_future<T>(progress: &Observable<Progress<T>>, cx: &mut Context<'_>) -> P
         progress.with(|shared| shared.future = Some(future));
     }
     polled
-}
-
-/// Drops the future without waiting for the task, so that a request that is still in the send queue
-/// is withdrawn.
-struct CancelOnDrop<T>(Subscription<Progress<T>>);
-
-impl<T> Drop for CancelOnDrop<T> {
-    fn drop(&mut self) {
-        drop(self.0.with(|shared| shared.future.take()));
-    }
 }

@@ -3,14 +3,18 @@
 //! [`protected`](super::protected) creates most such nodes. Recipes that create theirs in a
 //! transaction make the guard with [`OwnNode::before_create`].
 
+use std::sync::{Arc, Weak};
+
 use super::{
     backoff::Backoff,
     cleanup::{self, Removable},
-    futures::first,
+    futures::{first, join},
     lost_write::{AttemptError, DisconnectCount, LateWriteTracker, WriteError, write_or_find},
+    new_containers::NewContainers,
     node_to_delete::NodeToDelete,
     orphans,
     session::{ErrorClass, wait_for_close, wait_if_retryable_in_session},
+    turns::Turn,
 };
 use crate::{
     SessionId, Zxid,
@@ -53,6 +57,9 @@ pub(crate) struct OwnNode {
     /// The client's [connection count](Client::connection_count) before the node was created. A
     /// lock compares it with the current count to detect a reconnect.
     connections: u64,
+    /// Makes the client's next call for the same lock wait until this node's delete is queued.
+    turn: Option<Arc<Turn>>,
+    pub(crate) containers: NewContainers,
 }
 
 impl OwnNode {
@@ -89,6 +96,8 @@ impl OwnNode {
             path,
             created: None,
             connections,
+            turn: None,
+            containers: NewContainers::default(),
         }
     }
 
@@ -256,7 +265,21 @@ impl OwnNode {
             Self::before_create(&self.client, self.session, path.clone(), NodeToDelete::AtPath { path });
         replacement.set_created(self.created());
         replacement.connections = self.connections;
+        replacement.containers = self.containers;
         replacement
+    }
+
+    /// Gives the node to a call that may not have created it. `client` must have the same chroot.
+    pub(crate) fn set_client(&mut self, client: &Client) {
+        self.client = client.clone();
+    }
+
+    pub(crate) fn keep_turn(&mut self, turn: Arc<Turn>) {
+        self.turn = Some(turn);
+    }
+
+    pub(crate) fn turn(&self) -> Weak<Turn> {
+        self.turn.as_ref().map_or_default(Arc::downgrade)
     }
 
     /// Deletes the node.
@@ -330,6 +353,8 @@ impl OwnNode {
         Some(ReleasedNode {
             to_delete: self.to_delete.take()?,
             late_create: self.late_create.take(),
+            turn: self.turn.take(),
+            containers: self.containers,
             _ownership: self.ownership.take(),
         })
     }
@@ -418,6 +443,8 @@ impl LateCreate {
 struct ReleasedNode {
     to_delete: NodeToDelete,
     late_create: Option<Box<LateCreate>>,
+    turn: Option<Arc<Turn>>,
+    containers: NewContainers,
     _ownership: Option<Box<Ownership>>,
 }
 
@@ -427,7 +454,19 @@ impl Removable for ReleasedNode {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        self.to_delete.try_remove(client, session).await?;
+        // Only the first attempt includes the containers, and only if no other call needs them.
+        let is_last_call = self.turn.as_ref().is_none_or(|turn| turn.is_last());
+        let containers = Some(core::mem::take(&mut self.containers)).filter(|_| is_last_call).unwrap_or_default();
+        let delete = async {
+            if let NodeToDelete::AtPath { path } = &self.to_delete
+                && containers.try_delete_with(client, session, path).await?
+            {
+                return Ok(());
+            }
+            self.to_delete.try_remove(client, session).await
+        };
+        // `join` queues the delete first. The next call's create follows it without a round trip.
+        join(delete, async { self.turn = None }).await.0?;
         // The create may have been in flight when the removal began, and been lost since. So only
         // now can the tracker tell whether a late create is possible.
         if let Some(late_create) = &self.late_create {

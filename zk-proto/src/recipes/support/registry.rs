@@ -5,7 +5,8 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    ops::Deref,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
 };
 
 use crate::client::Client;
@@ -38,6 +39,15 @@ impl<T> Default for Registry<T> {
     }
 }
 
+impl<T> Table<T> {
+    fn insert(&mut self, server_path: Arc<str>, value: T) -> Key {
+        self.last_number += 1;
+        let key = Key { server_path, number: self.last_number };
+        self.values.insert(key.clone(), value);
+        key
+    }
+}
+
 impl<T> Registry<T> {
     fn lock(&self) -> MutexGuard<'_, Table<T>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -47,11 +57,7 @@ impl<T> Registry<T> {
 impl<T: Clone + Send + 'static> Registry<T> {
     pub(crate) fn add(client: &Client, path: &str, value: T) -> Entry<T> {
         let registry = client.shared_value::<Self>();
-        let mut table = registry.lock();
-        table.last_number += 1;
-        let key = Key { server_path: client.root().to_server(path).into(), number: table.last_number };
-        table.values.insert(key.clone(), value);
-        drop(table);
+        let key = registry.lock().insert(client.root().to_server(path).into(), value);
         Entry { registry, key }
     }
 
@@ -76,5 +82,49 @@ impl<T> Drop for Entry<T> {
     fn drop(&mut self) {
         // Binding the value makes its destructor run after the lock is released.
         let _value = self.registry.lock().values.remove(&self.key);
+    }
+}
+
+/// A value that a client's calls share if they have the same path and options. It lives as long as
+/// one of them uses it.
+pub(crate) struct PerPath<O, T> {
+    value: T,
+    _entry: Entry<(O, Weak<Self>)>,
+}
+
+impl<O: PartialEq + Send + Sync + 'static, T: Send + Sync + 'static> PerPath<O, T> {
+    pub(crate) fn get_or_default(client: &Client, path: &str, options: O) -> Arc<Self>
+    where
+        T: Default,
+    {
+        let registry = client.shared_value::<Registry<(O, Weak<Self>)>>();
+        let server_path = Arc::from(client.root().to_server(path));
+        let mut table = registry.lock();
+        Self::find(&table, &server_path, &options).unwrap_or_else(|| {
+            Arc::new_cyclic(|shared| {
+                let key = table.insert(server_path, (options, shared.clone()));
+                Self { value: T::default(), _entry: Entry { registry: registry.clone(), key } }
+            })
+        })
+    }
+
+    pub(crate) fn get(client: &Client, path: &str, options: &O) -> Option<Arc<Self>> {
+        let registry = client.shared_value::<Registry<(O, Weak<Self>)>>();
+        Self::find(&registry.lock(), &client.root().to_server(path).into(), options)
+    }
+
+    /// Upgrades only the result, because dropping the last reference locks the table.
+    fn find(table: &Table<(O, Weak<Self>)>, server_path: &Arc<str>, options: &O) -> Option<Arc<Self>> {
+        let key = |number| Key { server_path: server_path.clone(), number };
+        let mut same_options = table.values.range(key(0)..key(u64::MAX)).filter(|(_, (other, _))| other == options);
+        same_options.find_map(|(_, (_, shared))| shared.upgrade())
+    }
+}
+
+impl<O, T> Deref for PerPath<O, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
     }
 }

@@ -51,6 +51,8 @@ mod unnamed_acls;
 #[cfg(feature = "json")]
 mod unreadable_writes;
 #[cfg(feature = "test-hooks")]
+mod update_turns;
+#[cfg(feature = "test-hooks")]
 mod upsert;
 #[cfg(feature = "test-hooks")]
 mod write_batcher;

@@ -63,6 +63,8 @@ impl Waiter {
 async fn held_lock() -> (Cluster, Client, LockGuard) {
     let cluster = cluster_with_latency();
     let client = cluster.connect().await.unwrap();
+    // The release of a new path would first try to delete that too.
+    client.create("/lock", b"").await.unwrap();
     let guard = Lock::new(&client, "/lock").unwrap().acquire().await.unwrap();
     (cluster, client, guard)
 }

@@ -71,6 +71,7 @@ fn a_release_waits_only_if_names_are_reused_and_a_server_stalled() {
         println!("{case:?}");
         let Case { reuses_names, loss, release_secs } = case;
         run_with_short_session(async |env| {
+            env.client.create("/l", b"").await.unwrap();
             let lock = if reuses_names { prefixed_lock(&env.client) } else { Lock::new(&env.client, "/l").unwrap() };
             let held = lock.acquire().await.unwrap();
             // The client backs off before reconnecting if the lost connection lasted less than a

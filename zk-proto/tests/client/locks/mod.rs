@@ -34,6 +34,8 @@ mod load;
 mod lock_paths;
 #[cfg(feature = "test-hooks")]
 mod lost_guards;
+#[cfg(feature = "test-hooks")]
+mod many_tasks;
 mod moved_sessions;
 #[cfg(all(feature = "test-hooks", target_os = "linux", target_pointer_width = "64"))]
 mod no_thread;

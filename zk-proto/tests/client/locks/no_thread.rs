@@ -51,7 +51,7 @@ async fn run_blocking_fails_and_leaves_the_guard_usable() {
     assert_eq!(results, [Err(Loss::NoThread); 4]);
     assert_eq!(guard.status(), LockStatus::Held);
     timeout(SECOND, guard.release()).await.unwrap().unwrap();
-    assert_eq!(cluster.children("/lock").unwrap(), [""; 0]);
+    assert_eq!(cluster.children("/lock"), None);
     timeout(SECOND, client.close()).await.unwrap().unwrap();
 }
 

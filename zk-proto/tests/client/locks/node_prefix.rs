@@ -12,8 +12,16 @@ type Acquire = Pin<Box<dyn Future<Output = LockGuard>>>;
 /// Starts an acquire, and stops polling it once it has sent its create. Its node then exists, but
 /// the acquire has not seen the reply that names it.
 async fn start_acquire(env: &TestEnv) -> Acquire {
+    start_acquire_of(env, prefixed_lock(&env.client)).await
+}
+
+/// The option has no effect with a prefix, but gives the lock a contender of its own.
+fn other_contender(env: &TestEnv) -> Lock {
+    prefixed_lock(&env.client).fast_handover()
+}
+
+async fn start_acquire_of(env: &TestEnv, lock: Lock) -> Acquire {
     ensure_path(&env.other_client, "/l", None).await.unwrap();
-    let lock = prefixed_lock(&env.client);
     let mut acquire = Box::pin(async move { lock.acquire().await.unwrap() });
     assert!(poll_once(&mut acquire).await.is_none());
     env.sleep_ms(1).await;
@@ -44,7 +52,7 @@ fn a_cancelled_acquire_spares_the_node_of_an_unpolled_one() {
                     env.disconnect_at_next(create, Lost::Reply);
                 }
 
-                drop(start_acquire(&env).await);
+                drop(start_acquire_of(&env, other_contender(&env)).await);
 
                 assert!(count_creates() > creates_before, "the acquire has sent no {create:?} to {version:?}");
                 assert_keeps_node(&env, unpolled, 0).await;
@@ -76,7 +84,7 @@ fn an_acquire_that_lost_its_reply_does_not_take_the_node_of_an_unpolled_one() {
         let unpolled = start_acquire(&env).await;
         env.disconnect_at_next(OpCode::Create2, Lost::Reply);
 
-        let held = prefixed_lock(&env.client).acquire_within(10 * SECOND).or_none().await.unwrap();
+        let held = other_contender(&env).acquire_within(10 * SECOND).or_none().await.unwrap();
 
         // The node of `unpolled` is first in line. Only by adopting it could this acquire succeed.
         assert!(held.is_none());

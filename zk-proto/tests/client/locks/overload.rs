@@ -1,10 +1,8 @@
-//! Request handlers at a semaphore or a lock in a traffic peak: the limit that the section
-//! "Overload" of `Semaphore` states, and the two patterns that it advises.
+//! Request handlers at a semaphore or a lock in a traffic peak.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::{
-    sync::Mutex,
     task::JoinSet,
     time::{Instant, sleep, sleep_until, timeout},
 };
@@ -13,19 +11,19 @@ use zk_testing::{Rng, size::sized, tokio::Cluster};
 
 use crate::support::{cluster::SECOND, fleet::connect};
 
-const ROUND_TRIP: Duration = Duration::from_millis(2);
 const WORK: Duration = Duration::from_millis(20);
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
-const ACQUIRE_TIMEOUT: Duration = SECOND;
 
 /// Far more than the six that the peak keeps busy.
 const LEASES: u32 = 100;
-const PEAK: Traffic = Traffic { requests_per_second: 300, processes: 1, has_outage: false };
+const PEAK: Traffic =
+    Traffic { requests_per_second: 300, processes: 1, round_trip: Duration::from_millis(2), has_outage: false };
 
 #[derive(Clone, Copy, Debug)]
 struct Traffic {
     requests_per_second: u32,
     processes: usize,
+    round_trip: Duration,
     has_outage: bool,
 }
 
@@ -39,7 +37,6 @@ fn peaks() -> impl Iterator<Item = Traffic> {
 struct Process {
     semaphore: Semaphore,
     lock: Lock,
-    turn: Mutex<()>,
 }
 
 /// Handles requests that arrive at random times. `admit` returns a guard, or `None` to reject the
@@ -55,9 +52,9 @@ where
         let client = connect(&cluster).await;
         let semaphore = Semaphore::new(&client, "/semaphore", LEASES).unwrap();
         let lock = Lock::new(&client, "/lock").unwrap();
-        processes.push(Arc::new(Process { semaphore, lock, turn: Mutex::new(()) }));
+        processes.push(Arc::new(Process { semaphore, lock }));
     }
-    cluster.delay_replies(ROUND_TRIP);
+    cluster.delay_replies(traffic.round_trip);
 
     let mut rng = Rng::new(1);
     let mut offer_requests_for = async |time: Duration| {
@@ -102,23 +99,21 @@ async fn handle_with_timeout<G>(acquire: impl Future<Output = G>) -> Option<()> 
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_a_lease_serves_normal_traffic_but_collapses_in_a_peak() {
+async fn waiting_for_a_lease_serves_the_whole_peak() {
     let admit =
         async |process: Arc<Process>| handle_with_timeout(async { process.semaphore.acquire().await.unwrap() }).await;
 
-    assert_eq!(percent_served(Traffic { requests_per_second: 100, ..PEAK }, admit).await, 100);
-    let served = percent_served(PEAK, admit).await;
-    assert!(served < 5, "{served} %");
+    for peak in peaks() {
+        assert_eq!(percent_served(peak, admit).await, 100, "{peak:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_a_lock_collapses_in_a_peak() {
-    let admit =
-        async |process: Arc<Process>| handle_with_timeout(async { process.lock.acquire().await.unwrap() }).await;
+async fn timed_waits_for_a_lease_all_succeed_on_a_distant_server() {
+    let admit = async |process: Arc<Process>| process.semaphore.acquire_within(REQUEST_TIMEOUT).await.ok();
+    let peak = Traffic { requests_per_second: 400, processes: 4, round_trip: Duration::from_millis(10), ..PEAK };
 
-    let served = percent_served(PEAK, admit).await;
-
-    assert!(served < 5, "{served} %");
+    assert_eq!(percent_served(peak, admit).await, 100);
 }
 
 #[tokio::test(start_paused = true)]
@@ -132,48 +127,16 @@ async fn trying_for_a_lease_serves_the_whole_peak() {
     }
 }
 
-/// One grant in three round trips is 55 % of the peak.
-#[tokio::test(start_paused = true)]
-async fn one_waiter_per_process_keeps_a_semaphore_at_its_full_rate() {
-    let admit = async |process: Arc<Process>| {
-        let _turn = timeout(REQUEST_TIMEOUT, process.turn.lock()).await.ok()?;
-        process.semaphore.acquire_within(ACQUIRE_TIMEOUT).or_none().await.unwrap()
-    };
-
-    for peak in peaks() {
-        let served = percent_served(peak, admit).await;
-        assert!(served >= 50, "{peak:?}: {served} %");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_waiter_per_process_collapses_if_both_waits_share_a_timeout() {
-    let admit = async |process: Arc<Process>| {
-        let both_waits = async {
-            let _turn = process.turn.lock().await;
-            process.semaphore.acquire().await.unwrap()
-        };
-        timeout(REQUEST_TIMEOUT, both_waits).await.ok()
-    };
-
-    let served = percent_served(PEAK, admit).await;
-
-    assert!(served < 20, "{served} %");
-}
-
 /// The work and a handover take 24 ms, so a lock can serve 14 % of the peak.
 #[tokio::test(start_paused = true)]
-async fn both_patterns_keep_a_lock_busy() {
+async fn tries_and_timed_waits_keep_a_lock_busy() {
     let try_once = async |process: Arc<Process>| {
         timeout(REQUEST_TIMEOUT, process.lock.acquire_now().or_none()).await.ok()?.unwrap()
     };
-    let wait_in_turn = async |process: Arc<Process>| {
-        let _turn = timeout(REQUEST_TIMEOUT, process.turn.lock()).await.ok()?;
-        process.lock.acquire_within(ACQUIRE_TIMEOUT).or_none().await.unwrap()
-    };
+    let wait = async |process: Arc<Process>| process.lock.acquire_within(REQUEST_TIMEOUT).await.ok();
 
     for peak in peaks() {
-        let served = [percent_served(peak, try_once).await, percent_served(peak, wait_in_turn).await];
+        let served = [percent_served(peak, try_once).await, percent_served(peak, wait).await];
         assert!(served.iter().all(|served| *served >= 10), "{peak:?}: {served:?} %");
     }
 }

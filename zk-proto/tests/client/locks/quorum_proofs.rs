@@ -28,6 +28,8 @@ async fn acquire(client: &Client) -> LockGuard {
 fn an_idle_holder_sends_three_proofs_per_timeout_until_it_releases() {
     run_with_short_session(async |env| {
         elect_leader(&env);
+        // The release of a new path is a `multi`, as a proof is.
+        env.client.create("/l", b"").await.unwrap();
         let guard = acquire(&env.client).await;
         let before = proofs(&env);
 

@@ -72,7 +72,7 @@ fn a_client_with_many_undeleted_nodes_retries_twenty_a_second_at_most() {
         for number in 0..300 {
             guards.push(Lock::new(&env.client, &format!("/{number}")).unwrap().acquire().await.unwrap());
         }
-        env.refuse_all(&[OpCode::Delete], ErrorCode::NotReadOnly);
+        env.refuse_all(&[OpCode::Delete, OpCode::Multi], ErrorCode::NotReadOnly);
         drop(guards);
         env.sleep_ms(MINUTE_MS).await;
 

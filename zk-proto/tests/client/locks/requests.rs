@@ -180,7 +180,9 @@ fn a_contender_that_looks_for_its_node_does_not_take_one_that_is_being_deleted()
     serve_lock(&mut server, &[(first, first_czxid)]);
     let held = serve_until_done(&mut server, &[(first, first_czxid)], &mut holder).unwrap();
 
-    let mut waiter = server.start(lock.acquire());
+    // This option has no effect with a prefix, but gives the call a contender of its own.
+    let other_lock = lock.clone().fast_handover();
+    let mut waiter = server.start(other_lock.acquire());
     server.reconnect();
     assert!(waiter.is_pending());
     server.run_until_idle();

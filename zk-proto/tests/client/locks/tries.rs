@@ -70,7 +70,7 @@ fn a_try_does_not_wait_for_a_deletion_that_the_server_refuses() {
     run_with_short_session(async |env| {
         let lock = Lock::new(&env.client, "/l").unwrap();
         let held = lock.acquire().await.unwrap();
-        env.refuse_all(&[OpCode::Delete], ErrorCode::NoAuth);
+        env.refuse_all(&[OpCode::Delete, OpCode::Multi], ErrorCode::NoAuth);
         drop(held);
 
         let took = timed(&env, async { assert!(lock.acquire_now().or_none().await.unwrap().is_none()) }).await;

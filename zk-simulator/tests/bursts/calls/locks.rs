@@ -1,7 +1,7 @@
 //! The burst table's rows for locks, semaphores, leases and barriers.
 //!
-//! * Calls that queue at a shared path are `Superlinear`: each of N contenders creates a node, and
-//!   then lists up to N nodes to find its place.
+//! * Calls that queue at a shared path are `Linear` if they share a contender. The others are
+//!   `Superlinear`: each of N contenders creates a node, and lists up to N nodes to find its place.
 //! * On separate paths, nothing contends, and the calls are `NodePerCall`: the traffic is linear,
 //!   but the session holds an ephemeral node for each call. That limits the size of a burst,
 //!   because the transaction that ends the session must have room for all their paths.
@@ -41,16 +41,16 @@ struct HeldLock {
 fn locks(table: &mut Table) {
     table
         .recipe("Lock", async |target| Ok(Lock::new(&target.client, &target.path)?))
-        .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
+        .burst("acquire+release", &[Shared(Linear), Separate(NodePerCall)], async |lock, _| {
             lock.acquire().await?.release().await
         })
-        .burst("acquire_within", &[Shared(Superlinear)], async |lock, _| lock.acquire_within(HOUR).or_none().await)
+        .burst("acquire_within", &[Shared(Linear)], async |lock, _| lock.acquire_within(HOUR).or_none().await)
         .burst("acquire_now", &[Shared(Linear), Separate(NodePerCall)], async |lock, _| {
             lock.acquire_now().or_none().await
         });
     table
         .recipe("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
-        .burst("acquire", &[Shared(Superlinear)], async |lock, _| lock.acquire().await)
+        .burst("acquire", &[Shared(Linear)], async |lock, _| lock.acquire().await)
         .burst("acquire_now", &[Shared(Linear)], async |lock, _| lock.acquire_now().or_none().await);
     // These calls add no contender, so the queue has one node however many of them run.
     table
@@ -70,21 +70,21 @@ fn locks(table: &mut Table) {
         .burst("read_within", &[Shared(Superlinear)], async |lock, _| lock.read_within(HOUR).or_none().await)
         // Readers share the lock, so every `read_now` can succeed, and each creates a node.
         .burst("read_now", &[Shared(Superlinear)], async |lock, _| lock.read_now().or_none().await)
-        .burst("write+release", &[Shared(Superlinear)], async |lock, _| lock.write().await?.release().await)
+        .burst("write+release", &[Shared(Linear)], async |lock, _| lock.write().await?.release().await)
         .burst("write+downgrade", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
             lock.write().await?.downgrade().await
         })
-        .burst("write_within", &[Shared(Superlinear)], async |lock, _| lock.write_within(HOUR).or_none().await)
+        .burst("write_within", &[Shared(Linear)], async |lock, _| lock.write_within(HOUR).or_none().await)
         .burst("write_now", &[Shared(Linear)], async |lock, _| lock.write_now().or_none().await)
         .burst("contenders", &[Shared(Linear)], async |lock, _| lock.contenders().await);
     table
         .recipe("MultiLock", async |target| {
             Ok(MultiLock::new(&target.client, [format!("{}-b", target.path), target.path])?)
         })
-        .burst("acquire+release", &[Shared(Superlinear), Separate(NodePerCall)], async |locks, _| {
+        .burst("acquire+release", &[Shared(Linear), Separate(NodePerCall)], async |locks, _| {
             locks.acquire().await?.release().await
         })
-        .burst("acquire_within", &[Shared(Superlinear)], async |locks, _| locks.acquire_within(HOUR).or_none().await)
+        .burst("acquire_within", &[Shared(Linear)], async |locks, _| locks.acquire_within(HOUR).or_none().await)
         .burst("acquire_now", &[Shared(Linear)], async |locks, _| locks.acquire_now().or_none().await);
 }
 
@@ -95,14 +95,12 @@ fn semaphore(
 ) {
     table
         .recipe(name, open)
-        .burst("acquire+release", &[Shared(Superlinear)], async |semaphore, _| {
+        .burst("acquire+release", &[Shared(Linear)], async |semaphore, _| {
             Fallible::Ok(semaphore.acquire().await?.release().await?)
         })
-        .burst("acquire_within", &[Shared(Superlinear)], async |semaphore, _| {
-            semaphore.acquire_within(HOUR).or_none().await
-        })
-        .burst("acquire_many", &[Shared(Superlinear)], async |semaphore, _| semaphore.acquire_many(2).await)
-        .burst("acquire_many_within", &[Shared(Superlinear)], async |semaphore, _| {
+        .burst("acquire_within", &[Shared(Linear)], async |semaphore, _| semaphore.acquire_within(HOUR).or_none().await)
+        .burst("acquire_many", &[Shared(Linear)], async |semaphore, _| semaphore.acquire_many(2).await)
+        .burst("acquire_many_within", &[Shared(Linear)], async |semaphore, _| {
             semaphore.acquire_many_within(2, HOUR).or_none().await
         })
         .burst("acquire_now", &[Shared(Linear), Separate(NodePerCall)], async |semaphore, _| {
@@ -125,21 +123,19 @@ fn single_jobs(table: &mut Table) {
 fn time_leases(table: &mut Table) {
     table
         .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
-        .burst("obtain_now", &[Shared(Superlinear), Separate(NodePerCall)], async |lease, _| {
-            lease.obtain_now(HOUR).await
-        });
+        .burst("obtain_now", &[Shared(Linear), Separate(NodePerCall)], async |lease, _| lease.obtain_now(HOUR).await);
     table
         .recipe("TimeLease(held)", async |target| {
             let lease = TimeLease::new(&target.client, &target.path, "host", wall_clock)?;
             lease.obtain_now(HOUR).await?;
             Ok(lease)
         })
-        .burst("give_up", &[Shared(Superlinear)], async |lease, _| lease.give_up().await);
+        .burst("give_up", &[Shared(Linear)], async |lease, _| lease.give_up().await);
     table
         .recipe("MultiTimeLease", async |target| {
             Ok(MultiTimeLease::new(&target.client, &target.path, 2, "host", wall_clock)?)
         })
-        .burst("obtain_now", &[Shared(Superlinear)], async |leases, _| leases.obtain_now(HOUR).await);
+        .burst("obtain_now", &[Shared(Linear)], async |leases, _| leases.obtain_now(HOUR).await);
 }
 
 fn barriers(table: &mut Table) {

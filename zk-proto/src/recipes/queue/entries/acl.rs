@@ -135,7 +135,7 @@ impl Store {
         Box::pin(async move {
             let (_, acl) =
                 in_one_session(&self.client, |session| self.acl_of_helpers(session, &model.path, path)).await?;
-            ensure_containers(&self.client, path, acl.as_deref(), model.containers).await
+            ensure_containers(&self.client, path, acl.as_deref(), model.containers).await.map(drop)
         })
     }
 }

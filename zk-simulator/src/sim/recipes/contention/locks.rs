@@ -3,12 +3,13 @@
 //!
 //! A holder writes its fencing token to a node that the lock guards, in the lock's own transaction.
 //! If a client wrote after it had lost the lock, the committed tokens in that node would decrease.
-//! After an acquire, `lock_once` also checks that the holder's node was first in the lock's queue.
+//! After an acquire, `lock_once` also checks that the holder's node was first in the lock's queue,
+//! and that the call has overtaken no earlier one of its client.
 
-use std::time::Duration;
+use std::{rc::Rc, time::Duration};
 
 use zk_proto::{
-    Zxid, path,
+    SessionId, Zxid, path,
     recipes::{Lock, LockGuard, LockLayout, LockStatus, revoke},
     session::WatchedEventKind,
 };
@@ -17,6 +18,7 @@ use super::{check_all_free, spawn_contenders};
 use crate::sim::check::exceptions::Exception;
 use crate::sim::futures::{cancel_on, inspect_polls};
 use crate::sim::recipes::counter;
+use crate::sim::recipes::registry::Registry;
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Violation};
@@ -32,7 +34,7 @@ const GUARDED: [&str; LOCKS.len()] = ["/guarded-a", "/guarded-b", "/guarded-name
 
 const LAYOUTS: [LockLayout; 3] = [LockLayout::Curator, LockLayout::Kazoo, LockLayout::GoZookeeper];
 
-const MAX_TASKS: usize = 3;
+const MAX_TASKS: usize = 8;
 const MAX_POLLS_BEFORE_CANCEL: usize = 12;
 /// An acquire with more polls probably waited for a holder. This estimate only feeds a counter.
 const MAX_POLLS_WITHOUT_WAITING: usize = 4;
@@ -41,10 +43,11 @@ workload! {
     /// Locks that clients contend for.
     pub struct Locks;
     name: "locks",
-    script: Locks,
+    script: Calls::default(),
     must_cover: [
         "acquired",
         "acquired after waiting",
+        "acquired behind its own client",
         counter::TRY_SUCCEEDED,
         counter::TRY_GOT_NOTHING,
         counter::TIMED_OUT,
@@ -64,7 +67,20 @@ workload! {
     ],
 }
 
-impl Script for Locks {
+#[derive(Default)]
+struct Calls {
+    waiting: Registry<Line>,
+}
+
+/// What the calls that must be served in order have in common.
+#[derive(Clone, Copy, PartialEq)]
+struct Line {
+    session: SessionId,
+    lock_path: &'static str,
+    layout: LockLayout,
+}
+
+impl Script for Calls {
     const CHECK: &'static str = "lock";
     const HAS_DEPOSED_LEADERS: bool = true;
 
@@ -77,12 +93,15 @@ impl Script for Locks {
     }
 }
 
-impl Worker<Locks> {
+impl Worker<Calls> {
     /// Acquires a random lock in a random way, and holds it.
     async fn lock_once(&self) {
         let index = self.random_below(LOCKS.len());
         let lock_path = LOCKS[index];
-        let mut lock = self.lock_with_random_layout(lock_path);
+        // Only calls with the same layout share a contender, so each client prefers one.
+        let usual_layout = LAYOUTS[self.process_number() as usize % LAYOUTS.len()];
+        let layout = if self.once_in(4) { self.choose(&LAYOUTS) } else { usual_layout };
+        let mut lock = self.lock_with_layout(lock_path, layout);
         let stays_in_session = self.once_in(5);
         if stays_in_session {
             lock = lock.stay_in_session();
@@ -97,9 +116,21 @@ impl Worker<Locks> {
             }
         };
         let call = inspect_polls(call, || polls += 1);
+        // Calls that begin without a connection have no order among each other.
+        let is_ordered = !matches!(attempt, Attempt::Try) && self.client.state().is_connected();
+        let line = self.client.session().filter(|_| is_ordered).map(|session| Line { session, lock_path, layout });
+        let is_behind = self.shared.waiting.all().iter().any(|other| Some(other.value) == line);
+        let waiting = line.map(|line| self.shared.waiting.add(self, line));
         let Some(guard) = self.await_attempt(&[lock_path], attempt, stays_in_session, call).await else {
             return;
         };
+        if let Some(waiting) = waiting.filter(|waiting| waiting.session == guard.session()) {
+            let first = self.shared.waiting.all().into_iter().find(|other| other.value == waiting.value);
+            self.ensure(first.is_some_and(|first| Rc::ptr_eq(&first, &waiting)), "order", || {
+                format!("{} got the lock before an earlier call of its client", guard.path())
+            });
+            self.count_if(is_behind, "acquired behind its own client");
+        }
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), counter::TRY_SUCCEEDED);
         self.count_if(matches!(attempt, Attempt::Wait) && polls > MAX_POLLS_WITHOUT_WAITING, "acquired after waiting");
@@ -115,8 +146,8 @@ impl Worker<Locks> {
         self.hold(guard, lock_path, GUARDED[index]).await;
     }
 
-    fn lock_with_random_layout(&self, lock_path: &str) -> Lock {
-        let mut lock = Lock::new(&self.client, lock_path).expect("the path is valid").layout(self.choose(&LAYOUTS));
+    fn lock_with_layout(&self, lock_path: &str, layout: LockLayout) -> Lock {
+        let mut lock = Lock::new(&self.client, lock_path).expect("the path is valid").layout(layout);
         if lock_path == FIXED_PREFIX_LOCK {
             lock = lock.node_prefix("worker_").expect("the prefix is valid");
         }

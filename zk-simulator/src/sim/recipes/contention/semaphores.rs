@@ -56,7 +56,7 @@ const SEMAPHORES: [SemaphoreSpec; 3] = [
     },
 ];
 
-const MAX_TASKS: usize = 3;
+const MAX_TASKS: usize = 8;
 const WAIT_WEIGHTS: WaitWeights = WaitWeights { undisturbed: 5, with_deletion: 1 };
 const MAX_POLLS_BEFORE_CANCEL: usize = 20;
 
@@ -166,7 +166,8 @@ impl Worker<Holders> {
         let stays_in_session = self.once_in(5);
         let semaphore = if stays_in_session { semaphore.stay_in_session() } else { semaphore };
         let requested_after = self.last_committed();
-        let count = self.draw_count(spec.max.unwrap_or(MAX_LEASES));
+        // Calls for one lease are the usual ones, and the most likely to share a turn.
+        let count = if self.once_in(2) { 1 } else { self.draw_count(spec.max.unwrap_or(MAX_LEASES)) };
         let AcquirePlan { attempt, with_deletion } = self.draw_plan(WAIT_WEIGHTS, MAX_POLLS_BEFORE_CANCEL);
         if with_deletion {
             let parent = Parent::FirstNonEmpty(&spec.parents);

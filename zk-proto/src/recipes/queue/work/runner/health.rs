@@ -91,6 +91,7 @@ impl Health {
             parent: &self.parent,
             has_outer_container: false,
             has_persistent_parent: false,
+            deletes_new_parent: false,
             prefix: &name,
             is_unique: true,
             data: b"",

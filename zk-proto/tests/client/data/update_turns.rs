@@ -1,0 +1,74 @@
+//! One client's updates of a node take turns.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, timeout};
+use zk_proto::{
+    Client, Error, ErrorKind,
+    recipes::{Change, update},
+};
+use zk_testing::tokio::Cluster;
+
+use crate::support::{cluster::SECOND, fleet::connect};
+
+const ROUND_TRIP: Duration = Duration::from_millis(10);
+
+async fn cluster_and_client() -> (Cluster, Client) {
+    let cluster = Cluster::new();
+    let client = connect(&cluster).await;
+    client.create("/n", b"").await.unwrap();
+    client.set_data("/n", b"0").await.unwrap();
+    cluster.delay_replies(ROUND_TRIP);
+    (cluster, client)
+}
+
+async fn add_one_below(client: &Client, limit: u32) -> Result<(), Error> {
+    let add = update(client, "/n", |found| {
+        let number: u32 = str::from_utf8(&found.unwrap().data).unwrap().parse().unwrap();
+        if number < limit { Change::set((number + 1).to_string()) } else { Change::None }
+    });
+    add.await.map(drop)
+}
+
+async fn stored(client: &Client) -> String {
+    String::from_utf8(client.get_data("/n").await.unwrap().0.into()).unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_updates_cost_two_requests_and_one_round_trip_each() {
+    for tasks in [10, 300] {
+        let (cluster, client) = cluster_and_client().await;
+        let requests = || cluster.requests().values().sum::<u64>();
+        let (start, requests_before) = (Instant::now(), requests());
+
+        join_all((0..tasks).map(async |_| add_one_below(&client, u32::MAX).await.unwrap())).await;
+
+        assert_eq!(requests() - requests_before, 2 * u64::from(tasks));
+        assert!(start.elapsed() < ROUND_TRIP * tasks * 5 / 4, "{:?}", start.elapsed());
+        assert_eq!(stored(&client).await, tasks.to_string());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn updates_that_write_nothing_do_not_wait_for_each_other() {
+    let (_cluster, client) = cluster_and_client().await;
+
+    let results = timeout(5 * ROUND_TRIP, join_all((0..20).map(|_| add_one_below(&client, 1)))).await.unwrap();
+
+    assert_eq!(results[0], Ok(()));
+    assert!(results[1..].iter().all(|result| *result == Err(ErrorKind::Declined.into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn unpolled_updates_block_no_other_and_finish_later() {
+    let (_cluster, client) = cluster_and_client().await;
+    let mut unpolled = Box::pin(join_all((0..100).map(|_| add_one_below(&client, u32::MAX))));
+    timeout(ROUND_TRIP / 2, &mut unpolled).await.unwrap_err();
+
+    timeout(SECOND / 4, add_one_below(&client, u32::MAX)).await.unwrap().unwrap();
+
+    assert_eq!(stored(&client).await, "1");
+    assert!(unpolled.await.iter().all(Result::is_ok));
+    assert_eq!(stored(&client).await, "101");
+}
