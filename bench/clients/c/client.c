@@ -214,7 +214,7 @@ int main(int argc, char **argv) {
         began_cpu = cpu(), began = wall();
         window_of(zh, kind, count, 1000);
         tell_per_operation(cpu() - began_cpu, wall() - began, count);
-    } else if (!strcmp(workload, "w4")) {
+    } else if (!strcmp(workload, "w4") || !strcmp(workload, "threads")) {
         enum { THREADS = 256 };
         pthread_t threads[THREADS];
         struct member members[THREADS];

@@ -70,6 +70,7 @@ final class Client {
                 perOperation(1000, done -> zk.setData(SMALL, small, -1, stat(done), null));
                 break;
             case "w4":
+            case "threads":
                 crowd();
                 break;
             case "w5":

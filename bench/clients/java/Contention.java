@@ -5,12 +5,14 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicLong;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.locks.InterProcessSemaphoreV2;
+import org.apache.curator.framework.recipes.locks.Lease;
 import org.apache.curator.framework.recipes.queue.QueueBuilder;
 import org.apache.curator.framework.recipes.queue.QueueConsumer;
 import org.apache.curator.framework.recipes.queue.QueueSerializer;
@@ -25,6 +27,8 @@ import org.apache.curator.retry.RetryOneTime;
  */
 final class Contention {
     private static final AtomicLong OPERATIONS = new AtomicLong();
+    /** The time between two calls of the row "peak", among all workers. */
+    private static final long CALL_INTERVAL_NANOS = 2_500_000;
 
     private Contention() {}
 
@@ -32,7 +36,7 @@ final class Contention {
         String row = args[0];
         int workers = Integer.parseInt(args[3]);
         List<CuratorFramework> clients = new ArrayList<>();
-        for (int i = 0; i < (row.equals("number") || row.equals("jobs") ? 1 : workers); i++) {
+        for (int i = 0; i < sessions(row, workers); i++) {
             CuratorFramework client = CuratorFrameworkFactory.newClient(args[1], new RetryOneTime(1000));
             client.start();
             clients.add(client);
@@ -43,8 +47,13 @@ final class Contention {
         if (row.equals("jobs")) {
             consume(clients.get(0), args[2], workers);
         } else {
+            long start = System.nanoTime();
             for (int i = 0; i < workers; i++) {
-                Callable<Boolean> operation = operation(row, clients.get(i % clients.size()), args[2]);
+                // Each thread has its own recipe object, because a shared one wakes all its waiters.
+                CuratorFramework client = clients.get(i % clients.size());
+                Callable<Boolean> operation = row.equals("peak")
+                    ? peak(client, args[2], start + i * CALL_INTERVAL_NANOS, workers * CALL_INTERVAL_NANOS)
+                    : operation(row, client, args[2]);
                 new Thread(() -> repeat(operation)).start();
             }
         }
@@ -54,6 +63,35 @@ final class Contention {
             System.out.println(OPERATIONS.get());
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    private static int sessions(String row, int workers) {
+        switch (row) {
+            case "number":
+            case "jobs":
+            case "tasks":
+                return 1;
+            case "peak":
+                return 4;
+            default:
+                return workers;
+        }
+    }
+
+    /** Returns a timed acquire that is due at the time first, and then once in each period. */
+    private static Callable<Boolean> peak(CuratorFramework client, String path, long first, long period) {
+        InterProcessSemaphoreV2 semaphore = new InterProcessSemaphoreV2(client, path, 50);
+        AtomicLong due = new AtomicLong(first);
+        return () -> {
+            TimeUnit.NANOSECONDS.sleep(due.getAndAdd(period) - System.nanoTime());
+            Lease lease = semaphore.acquire(250, TimeUnit.MILLISECONDS);
+            if (lease == null) {
+                return false;
+            }
+            Thread.sleep(20);
+            lease.close();
+            return true;
+        };
     }
 
     /** Runs empty jobs from a DistributedQueue with a lock path, on a pool of threads. */
@@ -90,6 +128,7 @@ final class Contention {
         switch (row) {
             case "lock-default":
             case "lock":
+            case "tasks":
                 InterProcessMutex lock = new InterProcessMutex(client, path);
                 return () -> {
                     lock.acquire();

@@ -37,6 +37,8 @@ workloads! {
     Tasks = "w4",
     /// As [`Tasks`](Self::Tasks), but a tenth of the calls are writes.
     Mix = "mix",
+    /// As [`Tasks`](Self::Tasks), but the callers of async clients are threads too.
+    Threads = "threads",
     /// Reads of 512 kB, 8 in flight. Each payload is dropped when it has arrived.
     LargeReads = "w5",
     /// Writes of 512 kB, 8 in flight.

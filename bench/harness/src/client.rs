@@ -8,7 +8,7 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 
 use crate::{
     Args, LARGE_BYTES, LARGE_DATA, LARGE_NODE, LARGE_WINDOW, Latencies, LatencySampler, Measurement, SMALL_DATA,
-    SMALL_NODE, TASKS, WINDOW, Workload, burst, idle, is_next_call_a_write, next_node, watching,
+    SMALL_NODE, TASKS, WINDOW, Workload, blocking, burst, idle, is_next_call_a_write, next_node, watching,
 };
 
 /// A client with asynchronous calls. An error ends the program, because only successful calls are
@@ -90,6 +90,7 @@ pub async fn run<C: Client>(args: Args) {
     match args.workload {
         Workload::Watches => watching::watches(&client, &args).await,
         Workload::Rewatch => watching::rewatch(&client, &args).await,
+        Workload::Threads => on_threads(client, args).await,
         _ => {
             calls(&client, &args, args.warm_up()).await;
             let measurement = Measurement::begin();
@@ -152,6 +153,15 @@ async fn in_tasks<C: Client>(client: &C, count: usize, is_write: fn() -> bool) -
         latencies.merge(task.await);
     }
     latencies
+}
+
+/// Measures [`TASKS`] threads that block on their reads, while the current tokio runtime drives the
+/// connection.
+async fn on_threads<C: Client>(client: C, args: Args) {
+    let runtime = tokio::runtime::Handle::current();
+    let read = move || runtime.block_on(client.read(next_node()));
+    let measured = tokio::task::spawn_blocking(move || blocking::on_threads(&args, TASKS, read));
+    measured.await.expect("a thread does not panic");
 }
 
 /// Makes `count` pipelined reads. `path` picks each node, which must have `data_bytes` of data.

@@ -8,6 +8,7 @@ mod args;
 pub mod blocking;
 pub mod burst;
 mod client;
+pub mod contention;
 pub mod fleet;
 mod idle;
 mod measure;

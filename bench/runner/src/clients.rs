@@ -59,6 +59,8 @@ pub(crate) struct Clients {
 const BASIC: &[Workload] = &[OneByOne, Reads, Writes, Tasks, LargeReads, LargeWrites, Watches, Idle, Rewatch];
 /// The workloads that also run with the caller on the main thread.
 const FROM_MAIN: &[Workload] = &[OneByOne, Reads, Writes, Tasks];
+/// The variations of `Tasks`.
+const CALLERS: &[Workload] = &[Mix, Workload::Threads];
 const TLS: &[Workload] = &[TlsReads, TlsLargeReads, TlsLargeWrites];
 /// The real-server workloads that a program can implement without recipes.
 const MANY_NODES: &[Workload] = &[Tree, Bundles, Bulk, Burst];
@@ -109,13 +111,13 @@ impl Candidate {
 /// the main thread.
 fn candidates() -> Vec<Candidate> {
     let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, Workload::ALL);
-    let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, BASIC).and(MANY_NODES).and(&[Mix]);
-    let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC).and(&[Burst, Mix]);
-    let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC).and(&[Burst, Mix]);
+    let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, BASIC).and(MANY_NODES).and(CALLERS);
+    let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC).and(&[Burst]).and(CALLERS);
+    let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC).and(&[Burst]).and(CALLERS);
     let curator = Candidate::new("curator", build_java("Caches", CURATOR_JARS), Speed::Medium, &[Tree]);
     vec![
         Candidate::rust(BASELINE, Speed::Fast, BASIC).and(TLS).single_threaded(),
-        Candidate::rust("zk-blocking", Speed::Fast, BASIC).and(&[Mix]).single_threaded(),
+        Candidate::rust("zk-blocking", Speed::Fast, BASIC).and(CALLERS).single_threaded(),
         zk_tokio.variant("zk-tokio-ct", "ct").single_threaded(),
         zk_tokio.variant("zk-tokio-mt", "mt"),
         zk_tokio.variant("zk-tokio-main", "main").only(FROM_MAIN).and(&[Tree]),
@@ -133,8 +135,10 @@ fn candidates() -> Vec<Candidate> {
         zookeeper_async.variant("zookeeper-async-ct", "ct").single_threaded(),
         zookeeper_async.variant("zookeeper-async-mt", "mt"),
         zookeeper_async.variant("zookeeper-async-main", "main").only(FROM_MAIN),
-        Candidate::new("c", build_c_client(), Speed::Medium, BASIC),
-        Candidate::new("java", build_java("Client", &[]), Speed::Medium, BASIC).and(MANY_NODES),
+        Candidate::new("c", build_c_client(), Speed::Medium, BASIC).and(&[Workload::Threads]),
+        Candidate::new("java", build_java("Client", &[]), Speed::Medium, BASIC)
+            .and(MANY_NODES)
+            .and(&[Workload::Threads]),
         curator.variant("curator", "curator-cache"),
         curator.variant("curator-warm", "curator-cache-warm"),
         curator.variant("curator-tree-cache", "tree-cache"),

@@ -152,6 +152,12 @@ pub(crate) const PLANS: &[Plan] = &[
         workload: Workload::Mix,
         ..TASKS
     },
+    Plan {
+        name: "threads",
+        title: "Threads: 256 threads share a session, each reads one by one",
+        workload: Workload::Threads,
+        ..TASKS
+    },
     LARGE_READS,
     Plan {
         name: "large-writes",
@@ -284,7 +290,7 @@ impl Plan {
     }
 
     fn runs_on_selected_server(&self, options: &Options) -> bool {
-        let runs_on_mock_and_real = matches!(self.name, "latency" | "reads" | "writes" | "tasks" | "mix");
+        let runs_on_mock_and_real = matches!(self.name, "latency" | "reads" | "writes" | "tasks" | "mix" | "threads");
         runs_on_mock_and_real || self.workload.needs_real_server() == options.uses_real_server
     }
 
@@ -311,7 +317,7 @@ fn reject_unknown_workloads(plans: &[&Plan], options: &Options) -> Result<()> {
         // `contention` and `fleet` have no `Plan`, but their names and those of their cases are
         // valid.
         known.push(cases::WORKLOAD);
-        known.extend(cases::CASES.iter().map(|case| case.name));
+        known.extend(cases::all().map(|case| case.name));
         known.push(fleet::WORKLOAD);
         known.extend(fleet::events::EVENTS.iter().map(|event| event.name));
     }

@@ -20,6 +20,7 @@ pub(crate) fn render(results: &Results) -> String {
         append_table(results, plan, &mut text);
     }
     contention::report::table(results, &mut text);
+    contention::report::one_path_table(results, &mut text);
     text
 }
 
@@ -149,6 +150,18 @@ mod tests {
         let text = render(&results);
         // For a rate, the best peer is `java`, not `c`. So "× best peer" is 20 / 40.
         assert!(text.contains("| zk-tokio-ct | 20 (20–20) | 0.50 |\n"), "{text}");
+    }
+
+    #[test]
+    fn a_peak_without_any_lease_has_a_rate_but_no_costs() {
+        let figures = [("ops_per_s_of_400", 0.0), ("requests_of_400", f64::INFINITY), ("bytes_of_400", f64::INFINITY)];
+        let samples = figures.map(|(key, figure)| (key.to_owned(), vec![figure]));
+        let mut results = Results::default();
+
+        results.replace("contention-peak-10ms", vec![("curator".to_owned(), samples.into())]);
+
+        let text = render(&results);
+        assert!(text.contains("| 10 ms | 400 | curator | 0 | – | – |\n"), "{text}");
     }
 
     #[test]

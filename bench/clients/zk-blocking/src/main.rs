@@ -11,7 +11,10 @@ use zk_client::Runtime;
 
 fn main() {
     let args = Args::from_command_line();
-    if !matches!(args.workload, Workload::OneByOne | Workload::Reads | Workload::Writes | Workload::Tasks) {
+    if !matches!(
+        args.workload,
+        Workload::OneByOne | Workload::Reads | Workload::Writes | Workload::Tasks | Workload::Threads
+    ) {
         return zk_client::run::<Threads>(args).wait();
     }
     let client = zk_blocking::connect(&args.server).expect("the server is reachable");
@@ -20,7 +23,7 @@ fn main() {
         Workload::OneByOne => blocking::one_by_one(&args, || read(SMALL_NODE)),
         Workload::Reads => pipeline(&args, || client.get_data(next_node()).send()),
         Workload::Writes => pipeline(&args, || client.set_data(SMALL_NODE, &SMALL_DATA).send()),
-        // Only `Workload::Tasks` is left.
+        // Only `Workload::Tasks` and `Workload::Threads` are left.
         _ => blocking::on_threads(&args, TASKS, || read(next_node())),
     }
 }

@@ -10,31 +10,16 @@
 mod baselines;
 mod recipes;
 
-use std::{
-    env,
-    error::Error,
-    io,
-    process::exit,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    thread,
-};
+use std::{env, error::Error, sync::Arc, thread};
 
-use tokio::task::JoinSet;
+use bench_harness::contention::{count_operations, report};
+use tokio::{task::JoinSet, time::Instant};
 use zk_tokio::{
     Client,
     recipes::{Lock, WriteBatcher},
 };
 
 type Result<T = (), E = Box<dyn Error + Send + Sync>> = std::result::Result<T, E>;
-
-static OPERATIONS: AtomicU64 = AtomicU64::new(0);
-
-fn count_operations(operations: usize) {
-    OPERATIONS.fetch_add(operations as u64, Ordering::Relaxed);
-}
 
 struct Worker {
     client: Client,
@@ -52,23 +37,28 @@ async fn main() -> Result {
         return Err("usage: client-contention VARIANT ROW HOST:PORT PATH WORKERS".into());
     };
     let total = workers.parse()?;
-    // These two rows measure concurrent callers of one client. In the others, each worker stands
-    // for a separate process.
-    let shares_session = matches!(row.as_str(), "number" | "writes");
+    let sessions = match row.as_str() {
+        "number" | "writes" | "tasks" => 1,
+        "peak" => 4,
+        // Each worker stands for a separate process.
+        _ => total,
+    };
     if row.starts_with("jobs") {
         let client = zk_tokio::connect(server).await?;
         thread::spawn(report);
         return recipes::jobs(&client, path, total).await;
     }
-    let clients = connect(server, total, shares_session).await?;
+    let clients = connect(server, sessions).await?;
     let batcher = WriteBatcher::new(&clients[0]);
     let mut running = JoinSet::new();
-    for (number, client) in clients.into_iter().enumerate() {
+    let start = Instant::now();
+    for (number, client) in clients.iter().cycle().take(total).cloned().enumerate() {
         let worker = Worker { client, path: path.as_str().into(), number, total };
         match (variant.as_str(), row.as_str()) {
-            ("recipe", "lock-default") => running.spawn(recipes::lock(worker, |lock| lock)),
+            ("recipe", "lock-default" | "tasks") => running.spawn(recipes::lock(worker, |lock| lock)),
             ("recipe", "lock") => running.spawn(recipes::lock(worker, Lock::fast_handover)),
             ("recipe", "semaphore") => running.spawn(recipes::semaphore(worker)),
+            ("recipe", "peak") => running.spawn(recipes::peak(worker, start)),
             ("recipe", "work-queue") => running.spawn(recipes::work_queue(worker, |queue| queue.among(1))),
             ("recipe", "work-queue-among") => running.spawn(recipes::work_queue(worker, |queue| queue)),
             ("recipe", "queue") => running.spawn(recipes::queue(worker)),
@@ -90,19 +80,8 @@ async fn main() -> Result {
     std::future::pending().await
 }
 
-async fn connect(server: &str, workers: usize, shares_session: bool) -> Result<Vec<Client>> {
-    if shares_session {
-        return Ok(vec![zk_tokio::connect(server).await?; workers]);
-    }
+async fn connect(server: &str, sessions: usize) -> Result<Vec<Client>> {
     let connect = |server: String| async move { zk_tokio::connect(&server).await };
-    let connecting: JoinSet<_> = (0..workers).map(|_| connect(server.to_owned())).collect();
+    let connecting: JoinSet<_> = (0..sessions).map(|_| connect(server.to_owned())).collect();
     Ok(connecting.join_all().await.into_iter().collect::<Result<_, _>>()?)
-}
-
-fn report() {
-    println!("ready");
-    for _ in io::stdin().lines().map_while(Result::ok) {
-        println!("{}", OPERATIONS.load(Ordering::Relaxed));
-    }
-    exit(0);
 }

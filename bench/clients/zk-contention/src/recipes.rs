@@ -1,6 +1,9 @@
-//! Workers that use this project's recipes, without any work between two operations.
+//! Workers that use this project's recipes. Only those of [`peak`] work between two operations.
+
+use std::time::Duration;
 
 use bench_harness::SMALL_DATA;
+use tokio::time::{Instant, interval_at, sleep};
 use zk_tokio::{
     Client, Error, ErrorKind,
     recipes::{AtomicNumber, Lock, Queue, Raw, Semaphore, Taken, WorkQueue, WriteBatcher},
@@ -26,6 +29,29 @@ pub(crate) async fn semaphore(worker: Worker) -> Result {
     loop {
         semaphore.acquire().await?.release().await?;
         count_operations(1);
+    }
+}
+
+/// Makes this worker's share of 400 timed calls a second, and counts the leases that they get.
+/// `Contention.java` has the same numbers.
+pub(crate) async fn peak(worker: Worker, start: Instant) -> Result {
+    const MAX_HOLDERS: u32 = 50;
+    const CALL_INTERVAL: Duration = Duration::from_micros(2500);
+    const LIMIT: Duration = Duration::from_millis(250);
+    const WORK: Duration = Duration::from_millis(20);
+    let semaphore = Semaphore::new(&worker.client, &worker.path, MAX_HOLDERS)?;
+    let mut schedule = interval_at(start + CALL_INTERVAL * worker.number as u32, CALL_INTERVAL * worker.total as u32);
+    loop {
+        schedule.tick().await;
+        match semaphore.acquire_within(LIMIT).await {
+            Ok(lease) => {
+                count_operations(1);
+                sleep(WORK).await;
+                lease.release().await?;
+            }
+            Err(error) if matches!(error.kind(), ErrorKind::NotAcquired { .. } | ErrorKind::TimedOut { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
     }
 }
 

@@ -11,11 +11,14 @@ use zk_blocking::{
     request::{Create2, Op},
 };
 
-use self::Variant::{Baseline, Curator, Kazoo, Plain, Recipe};
+use self::Variant::{Baseline, Curator, Kazoo, Plain, Recipe, ZookeeperClient};
 use crate::{Result, options::Options, servers::write_in_bulk};
 
 /// The name that selects all cases, and with which the name of each begins.
 pub(crate) const WORKLOAD: &str = "contention";
+
+/// The round-trip time of the [`CASES`].
+pub(super) const ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// The initial length of a queue is the base, plus a share for each worker.
 const BASE_ITEMS: usize = 500;
@@ -28,6 +31,7 @@ pub(crate) struct Case {
     /// The numbers of workers to measure.
     pub(crate) workers: &'static [usize],
     pub(crate) variants: &'static [Variant],
+    pub(super) round_trip: Duration,
     nodes: Nodes,
 }
 
@@ -42,6 +46,8 @@ pub(crate) enum Variant {
     Plain,
     Curator,
     Kazoo,
+    /// The crate `zookeeper-client`, whose only recipe is a lock.
+    ZookeeperClient,
 }
 
 /// The nodes that the runner creates below a run's path before the workers start.
@@ -53,21 +59,40 @@ enum Nodes {
     WorkQueue,
     /// A work queue in each library's own layout, `backlog` times as long as usual. This project's
     /// also gets `delayed` items, which are due during the next day but one.
-    Jobs { backlog: usize, delayed: u32 },
+    Jobs {
+        backlog: usize,
+        delayed: u32,
+    },
     /// A node for each worker.
     PerWorker,
 }
 
 const fn case(name: &'static str, title: &'static str, variants: &'static [Variant], nodes: Nodes) -> Case {
-    Case { name, title, workers: &[1, 5, 20, 100], variants, nodes }
+    Case { name, title, workers: &[1, 5, 20, 100], variants, round_trip: ROUND_TRIP, nodes }
 }
 
-const fn jobs(name: &'static str, title: &'static str, variants: &'static [Variant], backlog: usize, delayed: u32) -> Case {
-    Case { name, title, workers: &[1, 16], variants, nodes: Nodes::Jobs { backlog, delayed } }
+const fn jobs(
+    name: &'static str,
+    title: &'static str,
+    variants: &'static [Variant],
+    backlog: usize,
+    delayed: u32,
+) -> Case {
+    Case { workers: &[1, 16], ..case(name, title, variants, Nodes::Jobs { backlog, delayed }) }
+}
+
+const fn tasks(name: &'static str, round_trip_ms: u64) -> Case {
+    let lock = case(name, "Lock, one session", &[Recipe, Curator, ZookeeperClient], Nodes::Nothing);
+    Case { workers: &[1, 400], round_trip: Duration::from_millis(round_trip_ms), ..lock }
+}
+
+const fn peak(name: &'static str, round_trip_ms: u64) -> Case {
+    let semaphore = case(name, "Semaphore of 50, 400 timed calls a second", &[Recipe, Curator], Nodes::Nothing);
+    Case { workers: &[400], round_trip: Duration::from_millis(round_trip_ms), ..semaphore }
 }
 
 /// In a title, `among(n)` means that each worker takes a random one of the first `n` items.
-pub(crate) const CASES: &[Case] = &[
+pub(super) const CASES: &[Case] = &[
     case("contention-lock-default", "Lock, default options", &[Recipe, Curator], Nodes::Nothing),
     // This lock and the semaphore use the option `fast_handover`.
     case("contention-lock", "Lock", &[Recipe, Baseline, Curator], Nodes::Nothing),
@@ -88,8 +113,20 @@ pub(crate) const CASES: &[Case] = &[
     },
 ];
 
+/// The cases in which many tasks of a session want one lock or semaphore, with default options.
+pub(super) const ONE_PATH_CASES: &[Case] = &[
+    tasks("contention-tasks-1ms", 1),
+    tasks("contention-tasks-10ms", 10),
+    peak("contention-peak-1ms", 1),
+    peak("contention-peak-10ms", 10),
+];
+
+pub(crate) fn all() -> impl Iterator<Item = &'static Case> {
+    CASES.iter().chain(ONE_PATH_CASES)
+}
+
 impl Variant {
-    pub(crate) const ALL: [Self; 5] = [Recipe, Baseline, Curator, Kazoo, Plain];
+    pub(crate) const ALL: [Self; 6] = [Recipe, Baseline, Curator, Kazoo, ZookeeperClient, Plain];
 
     /// Returns the client name that stands for this variant in the results and in `--clients`.
     pub(crate) fn client(self) -> &'static str {
@@ -99,6 +136,7 @@ impl Variant {
             Plain => "plain-writes",
             Curator => "curator",
             Kazoo => "kazoo",
+            ZookeeperClient => "zookeeper-client-ct",
         }
     }
 
@@ -110,13 +148,15 @@ impl Variant {
 /// Returns the cases that `--workloads` selects. They run only on a real server (`--real`).
 pub(crate) fn selected(options: &Options) -> Vec<&'static Case> {
     let is_named = |case: &Case| options.workloads.iter().any(|name| name == WORKLOAD || name == case.name);
-    CASES.iter().filter(|case| options.uses_real_server && (options.workloads.is_empty() || is_named(case))).collect()
+    all().filter(|case| options.uses_real_server && (options.workloads.is_empty() || is_named(case))).collect()
 }
 
 impl Case {
-    /// Returns the name without `contention-`, which is the argument of the client programs.
+    /// Returns the name without `contention-` and a suffix such as `-1ms`. That is the argument of
+    /// the client programs.
     pub(super) fn recipe(&self) -> &'static str {
-        &self.name[WORKLOAD.len() + 1..]
+        let name = &self.name[WORKLOAD.len() + 1..];
+        name.strip_suffix(&format!("-{}ms", self.round_trip.as_millis())).unwrap_or(name)
     }
 
     /// Creates the nodes of a run. Returns the number of items, if the recipe is a queue.
@@ -147,7 +187,7 @@ fn fill_queue(client: &Client, path: &str, variant: Variant, items: usize) -> Re
     // Names the items as each queue does: `qn-` for Curator, `e-<UUID>-` for ours.
     let prefix = |item: usize| match variant {
         Curator => format!("{path}/qn-"),
-        Recipe | Baseline | Kazoo | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
+        Recipe | Baseline | Kazoo | ZookeeperClient | Plain => format!("{path}/e-00000000-0000-4000-8000-{item:012x}-"),
     };
     let prefixes: Vec<_> = (0..items).map(prefix).collect();
     let creates = prefixes.iter().map(|prefix| Create2::new(prefix, &SMALL_DATA));
@@ -178,7 +218,7 @@ fn fill_job_queue(client: &Client, path: &str, variant: Variant, items: usize, d
             let queue = queue.layout(WorkLayout::Kazoo);
             vec![&SMALL_DATA[..]; items].chunks(500).try_for_each(|chunk| queue.put_all(chunk).wait())?;
         }
-        Recipe | Baseline | Plain => {
+        Recipe | Baseline | ZookeeperClient | Plain => {
             fill_work_queue(client, path, items)?;
             let (queue, data) = (queue.codec(Raw), SMALL_DATA.to_vec().into());
             try_join_all((0..delayed).map(|number| queue.put_after(&data, DAY + DAY * number / delayed))).wait()?;

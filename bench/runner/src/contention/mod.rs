@@ -1,10 +1,10 @@
-//! The workload `contention`: workers that compete for a recipe on a real server, with a round-trip
-//! time of 10 ms.
+//! The workload `contention`: workers that compete for a recipe on a real server, behind a proxy
+//! that adds a round-trip time.
 //!
 //! Each of the [`cases`] is a recipe with one set of options. Its *variants* are implementations
 //! to compare, such as ours and Curator's. Each variant runs once per number of workers, in a new
 //! process and below a new node. That process counts the completed operations, and a proxy adds the
-//! delay and counts the requests. [`report`] writes the table and the diagram.
+//! delay and counts the traffic. [`report`] writes the tables and the diagram.
 
 pub(crate) mod cases;
 pub(crate) mod report;
@@ -28,8 +28,6 @@ use crate::{
     round::Samples,
     servers,
 };
-
-const ROUND_TRIP: Duration = Duration::from_millis(10);
 
 /// Before their warm-up, `n` workers get at most this long to complete `n` operations. That can be
 /// slow, for example if a hundred workers each list a long queue.
@@ -55,7 +53,6 @@ const MIN_PROGRAM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The server and the programs of a run.
 pub(crate) struct Bench {
-    proxy: ensemble::Proxy,
     traffic: Arc<Traffic>,
     /// Prepares nodes, without the proxy.
     client: zk_blocking::Client,
@@ -77,10 +74,8 @@ impl Bench {
             );
         }
         let server = servers::real_server()?;
-        let traffic = Arc::default();
         Ok(Self {
-            proxy: proxy::start(server.address(), ROUND_TRIP, Arc::clone(&traffic))?,
-            traffic,
+            traffic: Arc::default(),
             client: zk_blocking::connect(&server.connect_string())?,
             server,
             curator: programs::build_java("Contention", programs::CURATOR_JARS),
@@ -110,6 +105,7 @@ impl Bench {
 
     /// Runs a variant once for each number of workers.
     fn measure_variant(&self, case: &Case, variant: Variant, program: &[String], options: &Options) -> Result<Samples> {
+        let proxy = proxy::start(self.server.address(), case.round_trip, Arc::clone(&self.traffic))?;
         let mut samples = Samples::new();
         for &workers in case.workers {
             eprint!("{} {} {workers}: ", case.name, variant.client());
@@ -117,12 +113,17 @@ impl Bench {
             let queue_len = case.prepare(&self.client, &path, variant, workers)?;
             let time = MEASURED_TIME.mul_f64(options.scale);
             let mut command = with_timeout(program, time);
-            command.args([case.recipe(), &self.proxy.address().to_string(), &path, &workers.to_string()]);
+            command.args([case.recipe(), &proxy.address().to_string(), &path, &workers.to_string()]);
             match self.run(&mut command, workers, queue_len, time) {
-                Ok(Throughput { operations_per_second: rate, requests_per_operation: requests }) => {
-                    eprintln!("{rate:.0} a second, {requests:.2} requests each");
+                Ok(Throughput {
+                    operations_per_second: rate,
+                    requests_per_operation: requests,
+                    bytes_per_operation: bytes,
+                }) => {
+                    eprintln!("{rate:.0} a second, {requests:.2} requests and {bytes:.0} bytes each");
                     samples.insert(report::rate_key(workers), vec![rate]);
                     samples.insert(report::requests_key(workers), vec![requests]);
+                    samples.insert(report::bytes_key(workers), vec![bytes]);
                 }
                 Err(error) => eprintln!("{error}"),
             }
@@ -150,6 +151,7 @@ impl Bench {
         let flavour = match variant {
             Variant::Curator => return self.curator.clone(),
             Variant::Kazoo => return programs::find_kazoo("jobs.py"),
+            Variant::ZookeeperClient => return programs::find_rust("client-zookeeper-client-lock"),
             Variant::Recipe => "recipe",
             Variant::Baseline => "baseline",
             Variant::Plain => "plain",
@@ -168,12 +170,14 @@ impl Bench {
         let first = self.wait(&mut workers, warm_up, queue_len.map(|len| len / 10 * 3))?;
         let last = self.wait(&mut workers, time, queue_len.map(|len| len / 10 * 8))?;
         let operations = (last.operations - first.operations) as f64;
-        if operations == 0.0 {
-            return Err("no operation has ended".into());
-        }
         let seconds = (last.time - first.time).as_secs_f64();
         let requests = (last.requests - first.requests) as f64;
-        Ok(Throughput { operations_per_second: operations / seconds, requests_per_operation: requests / operations })
+        let bytes = (last.bytes - first.bytes) as f64;
+        Ok(Throughput {
+            operations_per_second: operations / seconds,
+            requests_per_operation: requests / operations,
+            bytes_per_operation: bytes / operations,
+        })
     }
 
     /// Waits for `time`, or until the workers have completed `max_operations` in total.
@@ -182,7 +186,12 @@ impl Bench {
         loop {
             thread::sleep(POLL_INTERVAL);
             let done = workers.operations()?;
-            let progress = Progress { time: Instant::now(), operations: done, requests: self.traffic.requests() };
+            let progress = Progress {
+                time: Instant::now(),
+                operations: done,
+                requests: self.traffic.requests(),
+                bytes: self.traffic.bytes(),
+            };
             if progress.time >= end || max_operations.is_some_and(|max| done >= max) {
                 return Ok(progress);
             }
@@ -197,9 +206,11 @@ fn with_timeout(program: &[String], time: Duration) -> Command {
     command
 }
 
+/// The costs are not finite if no operation has succeeded, which is a valid result of a peak.
 struct Throughput {
     operations_per_second: f64,
     requests_per_operation: f64,
+    bytes_per_operation: f64,
 }
 
 /// The counts at one moment.
@@ -207,6 +218,7 @@ struct Progress {
     time: Instant,
     operations: u64,
     requests: u64,
+    bytes: u64,
 }
 
 /// The process with the workers of a client.

@@ -1,16 +1,13 @@
-//! Shows the results of the benchmark `contention`, in which workers compete for a recipe, as a
-//! table and as an SVG diagram.
+//! Shows the results of the benchmark `contention`, in which workers compete for a recipe, as
+//! tables and as an SVG diagram.
 //!
 //! A `Case` is a recipe with one set of options. A `Variant` is a client that implements it. The
 //! *baseline* variant uses a few plain calls, and handles no faults.
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use super::{
-    ROUND_TRIP,
-    cases::{CASES, Case, Variant},
-};
-use crate::{plot::STYLE, results::Results};
+use super::cases::{CASES, Case, ONE_PATH_CASES, ROUND_TRIP, Variant};
+use crate::{plot::STYLE, results::Results, table::EMPTY_CELL};
 
 /// The diagram has a panel for each case, in a grid.
 const COLUMNS: usize = 3;
@@ -33,6 +30,11 @@ pub(super) fn rate_key(workers: usize) -> String {
 /// Returns the JSON key of the requests per operation.
 pub(super) fn requests_key(workers: usize) -> String {
     format!("requests_of_{workers}")
+}
+
+/// Returns the JSON key of the bytes per operation, in both directions.
+pub(super) fn bytes_key(workers: usize) -> String {
+    format!("bytes_of_{workers}")
 }
 
 /// The figures of one client for a number of workers.
@@ -101,12 +103,39 @@ pub(crate) fn table(results: &Results, text: &mut String) {
     }
 }
 
+/// Appends the table of the [`ONE_PATH_CASES`] in Markdown, if there are results.
+pub(crate) fn one_path_table(results: &Results, text: &mut String) {
+    let cases: Vec<_> = ONE_PATH_CASES.iter().filter(|case| results.clients(case.name).next().is_some()).collect();
+    if cases.is_empty() {
+        return;
+    }
+    text.push_str("\n### Many tasks on one path\n\n");
+    for origin in cases.iter().map(|case| results.origin(case.name)).collect::<BTreeSet<_>>() {
+        _ = writeln!(text, "{origin}");
+    }
+    text.push_str("\n| recipe | round trip | tasks | client | acquires a second | requests each | bytes each |\n");
+    text.push_str("|---|---:|---:|---|---:|---:|---:|\n");
+    for case in cases {
+        for &workers in case.workers {
+            for client in results.clients(case.name) {
+                _ = write!(text, "| {} | {} ms | {workers} | {client} |", case.title, case.round_trip.as_millis());
+                for (key, decimals) in [(rate_key(workers), 0), (requests_key(workers), 1), (bytes_key(workers), 0)] {
+                    let cell =
+                        results.spread(case.name, client, &key).map(|figure| format!("{:.decimals$}", figure.median));
+                    _ = write!(text, " {} |", cell.as_deref().unwrap_or(EMPTY_CELL));
+                }
+                text.push('\n');
+            }
+        }
+    }
+}
+
 /// Returns the CSS class of a variant's line.
 fn class(variant: Variant) -> &'static str {
     match variant {
         Variant::Recipe => "ours",
         Variant::Baseline => "baseline",
-        Variant::Curator | Variant::Kazoo | Variant::Plain => "peer",
+        Variant::Curator | Variant::Kazoo | Variant::ZookeeperClient | Variant::Plain => "peer",
     }
 }
 
