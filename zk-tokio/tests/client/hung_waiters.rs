@@ -5,7 +5,7 @@
 use std::{
     pin::{Pin, pin},
     thread,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use futures_util::FutureExt;
@@ -14,9 +14,7 @@ use zk_blocking::Wait;
 use zk_testing::TestServer;
 use zk_tokio::{
     Client,
-    recipes::{
-        IdQueue, LeaderLatch, Leadership, Lock, LockStatus, MultiLock, Queue, RwLock, Semaphore, TimeLease, WorkQueue,
-    },
+    recipes::{IdQueue, LeaderLatch, Leadership, Lock, LockStatus, MultiLock, Queue, RwLock, Semaphore, WorkQueue},
 };
 
 const LIMIT: Duration = Duration::from_secs(60);
@@ -96,7 +94,8 @@ async fn waiters_leave_during_a_hang_and_queue_again_afterwards() {
     let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
     let paths = ["/lock", "/rw", "/multi-a", "/multi-b", "/semaphore/locks", "/semaphore/leases", "/election"];
     let counts = || paths.map(|path| count(&server, path));
-    let with_waiters = [3, 3, 1, 2, 1, 2, 2];
+    // Both calls for `/lock` share a contender.
+    let with_waiters = [2, 3, 1, 2, 1, 2, 2];
     run_until(|| counts() == with_waiters).await;
 
     hang_until(|| counts() == [1, 1, 0, 1, 0, 1, 1]);
@@ -126,9 +125,6 @@ async fn what_is_won_but_not_returned_goes_to_a_rival() {
     let lock = Lock::new(&client, "/lock").unwrap();
     let mut acquire = pin!(lock.acquire_now());
     step_until(&client, acquire.as_mut(), || count(&server, "/lock") == 1).await;
-    let lease = TimeLease::new(&client, "/lease", "host", SystemTime::now).unwrap();
-    let mut obtain = pin!(lease.obtain_now(10 * LIMIT));
-    step_until(&client, obtain.as_mut(), || count(&server, "/lease") == 1).await;
     let consumer = Queue::new(&client, "/queue").unwrap().in_turn();
     let consumer = spawn(async move { consumer.take().await });
     let candidate = LeaderLatch::new(&client, "/election").unwrap().campaign();
@@ -138,7 +134,7 @@ async fn what_is_won_but_not_returned_goes_to_a_rival() {
         client.sync("/").await.unwrap();
     }
 
-    let paths = ["/jobs/taken", "/lock", "/lease", "/queue-turn", "/election"];
+    let paths = ["/jobs/taken", "/lock", "/queue-turn", "/election"];
     hang_until(|| paths.iter().all(|path| count(&server, path) == 0));
 
     let successor = LeaderLatch::new(&rival, "/election").unwrap().campaign();
@@ -151,7 +147,6 @@ async fn what_is_won_but_not_returned_goes_to_a_rival() {
     );
     assert_eq!(count(&server, "/jobs/taken"), 3);
     assert_eq!(in_time(acquire).await.unwrap().status(), LockStatus::Held);
-    in_time(obtain).await.unwrap();
     run_until(|| count(&server, "/queue-turn") == 1).await;
     Queue::new(&rival, "/queue").unwrap().put(b"item").await.unwrap();
     drop(in_time(consumer).await.unwrap().unwrap());

@@ -116,10 +116,6 @@ impl WaitingCalls {
         self.line.wait_for(|line| (line.first_count() != Some(count)).then_some(())).await;
     }
 
-    pub(super) fn has_several(&self) -> bool {
-        self.line.with(|line| line.calls.len() > 1)
-    }
-
     /// Returns how many leases the calls at the front want together, as far as they fit into `room`.
     pub(super) fn count_within(&self, room: usize) -> usize {
         self.line.with(|line| {
@@ -137,7 +133,7 @@ impl WaitingCalls {
 
     /// Gives leases to as many calls as they suffice for, and any other outcome to the first call.
     fn hand_out(&self, outcome: Result<Attempt, Error>) {
-        let Ok(Attempt::Granted(Grant { leases, max })) = outcome else {
+        let Ok(Attempt::Granted(Grant { leases, max, room })) = outcome else {
             if let Some((_, call)) = self.line.with(|line| line.calls.pop_first()) {
                 call.finish(outcome);
             }
@@ -147,7 +143,7 @@ impl WaitingCalls {
         let mut leases = leases.into_iter();
         while let Some(call) = self.line.with(|line| line.pop_if_within(leases.len())) {
             let leases = leases.by_ref().take(call.count).collect();
-            call.finish(Ok(Attempt::Granted(Grant { leases, max })));
+            call.finish(Ok(Attempt::Granted(Grant { leases, max, room })));
         }
         // The holders are the rivals of the later calls.
         self.sighting.record();

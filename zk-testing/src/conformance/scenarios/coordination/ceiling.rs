@@ -87,7 +87,8 @@ pub async fn a_lock_without_numbers_goes_by_the_order_of_creation(context: TestC
 
 /// Spawns a waiter, and returns once it is at `position` in the queue. The holder is at 0.
 async fn queue_waiter(context: &TestContext, lock: &Lock, layout: LockLayout, position: usize) -> Spawned<LockGuard> {
-    let newcomer = lock.clone().layout(layout);
+    // Its own data gives it its own contender.
+    let newcomer = lock.clone().layout(layout).data(position.to_string());
     let waiter = context.spawn(async move { newcomer.acquire().await.unwrap() });
     wait_for_count(position + 1, || lock.contenders()).await;
     waiter
@@ -112,7 +113,8 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     let lock = RwLock::new(&client, "/lock").unwrap();
     let writer = with_timeout(lock.write()).await.unwrap();
     let readers_lock = lock.clone();
-    let writers_lock = lock.clone();
+    // Its own data gives it its own contender.
+    let writers_lock = lock.clone().data("second");
     let reading = context.spawn(async move { readers_lock.read().await.unwrap() });
     wait_for_count(2, || lock.contenders()).await;
     let writing = context.spawn(async move { writers_lock.write().await.unwrap() });

@@ -93,7 +93,8 @@ async fn queue_waiters(server: &TestServer, clients: &[Client]) -> Vec<Waiter> {
     let mut waiters: Vec<Waiter> = Vec::new();
     for number in 1..CONTENDERS {
         let client = &clients[number % CLIENTS];
-        let lock = Lock::new(client, "/lock").unwrap().fast_handover();
+        // Its own data gives it its own contender.
+        let lock = Lock::new(client, "/lock").unwrap().fast_handover().data(number.to_string());
         let mut newcomer: Waiter = Box::pin(async move { lock.acquire().await });
         // Polls the newcomer until its node exists. The `sync` only waits for a round trip.
         while server.children("/lock").unwrap().len() <= number {
