@@ -16,11 +16,11 @@ use crate::{
         observable::{Publisher, Status, Subscription, status_channel},
         wakers::Wait,
     },
-    session::State,
+    session::{DisconnectReason, State},
 };
 
-/// An outage is bridged if it lasts for the session timeout divided by this. A client may notice a
-/// silent server only after two thirds of the timeout, so no session expires in a shorter outage.
+/// An outage is bridged if it lasts for the session timeout divided by this. So is one that begins
+/// with a silent server: the client notices that so late that an idle instance can expire at once.
 const OUTAGE_DIVISOR: u32 = 3;
 
 /// How many session timeouts a bridge lasts: one until the servers have expired the old sessions,
@@ -96,10 +96,16 @@ impl Status for Remembered {
     fn end(&mut self) {}
 }
 
+struct Outage {
+    noticed: Instant,
+    began_with_silence: bool,
+    /// What providers chose from then.
+    earlier: ServiceView,
+}
+
 async fn follow_outages(client: Background, directory: ServiceDirectory, publisher: Publisher<Remembered>) {
     let mut states = client.states();
-    // When the outage began, and what providers chose from then.
-    let mut outage: Option<(Instant, ServiceView)> = None;
+    let mut outage: Option<Outage> = None;
     let mut bridge_end: Option<Sleep> = None;
     loop {
         first! {
@@ -108,19 +114,25 @@ async fn follow_outages(client: Background, directory: ServiceDirectory, publish
                 None => return,
                 // No instance can register on a read-only server.
                 Some(State::Connected { timeout, read_only: false, .. }) => {
-                    let Some((began, earlier)) = outage.take() else { continue };
-                    if client.driver_time().saturating_since(began) >= timeout / OUTAGE_DIVISOR && !earlier.is_empty() {
+                    let Some(Outage { noticed, began_with_silence, earlier }) = outage.take() else { continue };
+                    let is_long = client.driver_time().saturating_since(noticed) >= timeout / OUTAGE_DIVISOR;
+                    if (is_long || began_with_silence) && !earlier.is_empty() {
                         publisher.update(|remembered| remembered.set(Some(earlier)));
                         bridge_end = Some(client.sleep(timeout * BRIDGE_TIMEOUTS));
                     }
                 }
                 Some(_) if outage.is_some() => {}
-                Some(_) => {
+                Some(state) => {
                     let view = directory.latest();
-                    outage = Some((client.driver_time(), publisher.with(|remembered| remembered.apply(view).view)));
+                    outage = Some(Outage {
+                        noticed: client.driver_time(),
+                        began_with_silence: matches!(state, State::Suspended { cause: DisconnectReason::Silence, .. }),
+                        earlier: publisher.with(|remembered| remembered.apply(view).view),
+                    });
                 }
             },
-            () = elapsed(&mut bridge_end) => {
+            // An outage removes no instance.
+            () = elapsed(bridge_end.as_mut().filter(|_| outage.is_none())) => {
                 bridge_end = None;
                 publisher.update(|remembered| remembered.set(None));
             },
@@ -128,7 +140,7 @@ async fn follow_outages(client: Background, directory: ServiceDirectory, publish
     }
 }
 
-async fn elapsed(timer: &mut Option<Sleep>) {
+async fn elapsed(timer: Option<&mut Sleep>) {
     match timer {
         Some(timer) => _ = timer.await,
         None => pending().await,

@@ -61,12 +61,15 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(600);
 ///   between the starts of two attempts doubles from 2 s, until the period ends.
 /// * **The lock is lost, or the future is dropped.** The job is dropped, and retried as after a
 ///   failure. If it has already succeeded, the client records that in the background, and
-///   [`close`](Client::close) waits for it. A process that is paused, or whose session has expired,
-///   can briefly work beside the next one, so [fence](Turn::held) the job's writes.
+///   [`close`](Client::close) waits for it. `close` also waits for a blocking closure, but that attempt
+///   counts as interrupted. A process that is paused, or whose session has expired, can briefly work
+///   beside the next one, so [fence](Turn::held) the job's writes.
 /// * **The connection is lost.** The job continues until the lock is lost. The call waits for a
 ///   server, whatever the `request_timeout`.
 /// * **The job takes longer than a period.** It keeps the lock, and the client warns once a period.
-///   Wrap a job that can hang in [`Client::timeout`].
+///   Wrap a job that can hang in [`Client::timeout`]. That cannot stop the closure of
+///   [`run_blocking`](LockGuard::run_blocking), so give a blocking call a limit of its own.
+/// * **The job panics.** The panic reaches the caller.
 /// * **A period passes without a success.** It is logged and skipped. With [`Turn::last_done`], a
 ///   job can catch up.
 /// * **The servers' clock goes back.** The client warns, and waits until the clock has reached the
@@ -245,6 +248,12 @@ impl<'a> Schedule<'a> {
             Err(why) => {
                 cancellation.0 = None;
                 Report::JobFailed { attempt: turn.attempt, why }.emit(self.client, self.path);
+                // A closure that outlives a time limit keeps the lock, so no process can retry.
+                first! {
+                    () = turn.guard.wait_for_closures() => {},
+                    _ = turn.guard.wait_for_loss_unlogged() => {},
+                    () = self.warn_of_overruns() => {},
+                }
                 Ok(false)
             }
         }

@@ -172,10 +172,13 @@ async fn a_deploy_cancels_no_job_of_a_runner_beside_the_periodic_job() -> TestRe
     for _ in 0..5 {
         let client = cluster.connect().await?;
         let queue = WorkQueue::new(&client, "/mails")?.codec(Utf8);
-        tokio::select! {
-            ran = queue.work(send).concurrency(4).until(sleep_secs(30)) => ran?,
-            Err(error) = run_every(&client, PATH, PERIOD, async |turn| history.job(turn, 5).await) => Err(error)?,
-        }
+        let stop = async {
+            tokio::select! {
+                () = sleep_secs(30) => {}
+                Err(error) = run_every(&client, PATH, PERIOD, async |turn| history.job(turn, 5).await) => panic!("{error}"),
+            }
+        };
+        queue.work(send).concurrency(4).until(stop).await?;
         client.close().await?;
     }
 

@@ -101,6 +101,35 @@ impl Service {
     }
 }
 
+/// The client notices the silence after 6.7 s, so it sees an outage of at most 2.8 s.
+#[tokio::test(start_paused = true)]
+async fn a_stall_that_can_expire_an_idle_instance_is_bridged() {
+    let mut service = Service::start().await;
+    service.providers[0].caught_up().await.unwrap();
+    service.cluster.pause();
+    sleep_secs(8).await;
+    service.cluster.resume();
+    service.providers[0].synced().await.unwrap();
+
+    service.unlist("abcde").await;
+
+    assert_eq!(service.chosen_ids().await, "abcde");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bridge_does_not_end_during_the_next_outage() {
+    let mut service = Service::start().await;
+    service.outage(30).await;
+    service.unlist("abcde").await;
+    assert_eq!(service.chosen_ids().await, "abcde");
+
+    service.cluster.refuse_connections(true);
+    service.cluster.cut_connections();
+    sleep_secs(60).await;
+
+    assert_eq!(service.chosen_ids().await, "abcde");
+}
+
 #[tokio::test(start_paused = true)]
 async fn earlier_instances_are_picked_while_fewer_than_half_are_listed() {
     let mut service = Service::start().await;

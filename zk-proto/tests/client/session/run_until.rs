@@ -42,6 +42,18 @@ async fn a_refused_login_ends_work_that_makes_no_call() -> TestResult {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_close_by_the_work_itself_is_no_error() -> TestResult {
+    let (_cluster, client) = cluster_and_client().await;
+    let work = async {
+        client.close().await?;
+        // As if its `close` were still flushing the log.
+        pending::<Result<(), Error>>().await
+    };
+
+    Ok(client.run_until(pending::<()>(), work).await?)
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stop_drops_the_work_and_then_closes_the_session() -> TestResult {
     struct NotesState<'a>(&'a Client, &'a Mutex<Option<State>>);
     impl Drop for NotesState<'_> {

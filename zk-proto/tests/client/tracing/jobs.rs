@@ -24,6 +24,24 @@ fn a_failure_an_overrun_skipped_periods_and_a_cancellation_are_logged() {
 }
 
 #[test]
+fn a_closure_that_outlives_its_time_limit_is_logged_in_each_period() {
+    record_recipes(async |env, recorder| {
+        let hang = std::sync::Arc::new(std::sync::Barrier::new(2));
+        let job = async |turn: &Turn| {
+            let hang = hang.clone();
+            let closure = turn.held().run_blocking(move |_| _ = hang.wait());
+            env.timeout_ms(1_000, closure).await.map(drop).ok_or("too slow")
+        };
+
+        assert!(env.timeout_ms(250_000, run_every(&env.client, "/a", PERIOD, job)).await.is_none());
+
+        let events = recorder.take_above_debug(&env).await;
+        hang.wait();
+        assert_eq!(events.iter().filter(|event| event.contains("has run for a whole period")).count(), 2, "{events:?}");
+    });
+}
+
+#[test]
 fn a_record_from_the_future_is_logged() {
     record_recipes(async |env, recorder| {
         env.client.upsert("/a", "1800000000 done").await.unwrap();
