@@ -1,7 +1,7 @@
 //! Remembers which paths of locks a client has created, to tell fixed paths from those for one use.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
 
@@ -11,32 +11,33 @@ use crate::client::Client;
 const REMEMBERED_PATHS: usize = 8192;
 
 impl Client {
-    /// Returns false if the client has created `path` before, as one of its last [`REMEMBERED_PATHS`].
-    pub(crate) fn note_created_path(&self, path: &str) -> bool {
+    /// Counts a creation of `path`, and returns the count. Forgets all but [`REMEMBERED_PATHS`].
+    pub(crate) fn count_created_path(&self, path: &str) -> u8 {
         // A collision only leaves one path to the servers.
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(self.root().to_server(path));
-        self.session_ref.shared.lock().recipes.created_paths.get_or_insert_default().insert(hash)
+        self.session_ref.shared.lock().recipes.created_paths.get_or_insert_default().count(hash)
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct CreatedPaths {
-    hashes: BTreeSet<u64>,
+    counts: BTreeMap<u64, u8>,
     oldest_first: VecDeque<u64>,
 }
 
 impl CreatedPaths {
-    /// Returns whether `hash` is new.
-    fn insert(&mut self, hash: u64) -> bool {
-        if !self.hashes.insert(hash) {
-            return false;
+    fn count(&mut self, hash: u64) -> u8 {
+        if let Some(count) = self.counts.get_mut(&hash) {
+            *count = count.saturating_add(1);
+            return *count;
         }
         if self.oldest_first.len() == REMEMBERED_PATHS
             && let Some(oldest) = self.oldest_first.pop_front()
         {
-            self.hashes.remove(&oldest);
+            self.counts.remove(&oldest);
         }
         self.oldest_first.push_back(hash);
-        true
+        self.counts.insert(hash, 1);
+        1
     }
 }

@@ -1,4 +1,4 @@
-//! Deletes the path of a lock together with its first node.
+//! Deletes the path of a lock together with the node for which it was created.
 //!
 //! By default, the servers delete at most 10,000 containers a minute (`znode.container.maxPerMinute`).
 //! Locks on new paths, such as one for each order, would pile up beyond that rate.
@@ -7,42 +7,48 @@
 //! container from a persistent node. While its node exists, that container cannot have been replaced.
 //! So one transaction deletes both.
 //!
-//! A path that the client has to create a second time is in regular use, and stays.
+//! A path that the client keeps creating is in regular use, and stays.
 
+use std::sync::Arc;
+
+use super::own_node::OwnNode;
 use crate::{
     SessionId,
     client::{Client, Error},
     path,
 };
 
-/// How many containers directly above a node are deleted with it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NewContainers(usize);
+/// How often a client deletes one path. An order may take a few steps under its lock, while a fixed
+/// path should soon stop paying for its creation.
+const MAX_DELETIONS: u8 = 3;
+
+/// How many containers directly above a node are deleted with it. Of the nodes that have clones, the
+/// last to be deleted does that.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NewContainers(Option<Arc<usize>>);
 
 impl NewContainers {
-    /// Returns the `levels` that the client has just created, from `parent` upwards. Returns none if it
-    /// has created `parent` before.
-    pub(super) fn on_first_use(client: &Client, parent: &str, levels: usize) -> Self {
-        Self(if levels > 0 && client.note_created_path(parent) { levels } else { 0 })
+    /// Returns the `levels` that the client has just created, from `parent` upwards. Returns none if
+    /// `parent` is in regular use.
+    pub(super) fn unless_in_regular_use(client: &Client, parent: &str, levels: usize) -> Self {
+        Self((levels > 0 && client.count_created_path(parent) <= MAX_DELETIONS).then(|| Arc::new(levels)))
     }
 
-    /// Leaves the outer of two containers to a node in another inner one, which outlives this node.
-    pub(crate) fn leave_outer_to<'a>(&mut self, others: impl IntoIterator<Item = &'a mut Self>) {
-        if self.0 == 2
-            && let Some(other) = others.into_iter().find(|other| other.0 == 1)
-        {
-            self.0 = 1;
-            other.0 = 2;
+    /// Lets the last of the `leases` that one turn has created delete their parent. It also takes over
+    /// the outer container of the internal lock, which it outlives.
+    pub(crate) fn share(lock: &mut OwnNode, leases: &mut [OwnNode]) {
+        if leases.iter().any(|lease| lease.containers.0.is_some()) {
+            let levels = lock.containers.0.as_mut().map_or(1, |levels| *core::mem::replace(levels, Arc::new(1)));
+            let shared = Self(Some(Arc::new(levels)));
+            leases.iter_mut().for_each(|lease| lease.containers = shared.clone());
         }
     }
 
     /// Deletes `node` and the containers, or nothing. Returns false if the caller still has to delete
     /// the node: usually because another contender has come.
     pub(super) async fn try_delete_with(self, client: &Client, session: SessionId, node: &str) -> Result<bool, Error> {
-        if self.0 == 0 {
-            return Ok(false);
-        }
-        let paths = core::iter::successors(Some(node), |child| path::parent(child)).take(self.0 + 1);
+        let Some(levels) = self.0.and_then(Arc::into_inner) else { return Ok(false) };
+        let paths = core::iter::successors(Some(node), |child| path::parent(child)).take(levels + 1);
         let deletes = paths.fold(client.multi(), |multi, path| multi.delete(path, None));
         // Boxing the rare case keeps every removal small.
         match Box::pin(deletes.in_session(session).expect_acl_error().into_future()).await {

@@ -265,7 +265,7 @@ impl OwnNode {
             Self::before_create(&self.client, self.session, path.clone(), NodeToDelete::AtPath { path });
         replacement.set_created(self.created());
         replacement.connections = self.connections;
-        replacement.containers = self.containers;
+        replacement.containers = self.containers.clone();
         replacement
     }
 
@@ -354,7 +354,7 @@ impl OwnNode {
             to_delete: self.to_delete.take()?,
             late_create: self.late_create.take(),
             turn: self.turn.take(),
-            containers: self.containers,
+            containers: core::mem::take(&mut self.containers),
             _ownership: self.ownership.take(),
         })
     }
@@ -454,9 +454,8 @@ impl Removable for ReleasedNode {
     }
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
-        // Only the first attempt includes the containers, and only if no other call needs them.
-        let is_last_call = self.turn.as_ref().is_none_or(|turn| turn.is_last());
-        let containers = Some(core::mem::take(&mut self.containers)).filter(|_| is_last_call).unwrap_or_default();
+        // Only the first attempt includes the containers.
+        let containers = core::mem::take(&mut self.containers);
         let delete = async {
             if let NodeToDelete::AtPath { path } = &self.to_delete
                 && containers.try_delete_with(client, session, path).await?

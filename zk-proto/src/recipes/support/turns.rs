@@ -102,11 +102,6 @@ impl Turn {
         self.place.with(|place| place.has_turn_come)
     }
 
-    /// Returns whether no later call waits.
-    pub(crate) fn is_last(&self) -> bool {
-        self.turns.0.with(|line| line.calls.last_key_value().is_none_or(|(last, _)| *last <= self.number))
-    }
-
     /// Waits until all earlier calls have passed their turns on.
     pub(crate) async fn wait(&self) {
         self.place.wait_for(|place| place.has_turn_come.then_some(())).await;

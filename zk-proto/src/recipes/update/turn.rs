@@ -1,7 +1,9 @@
 //! Lets one client's updates of a node take turns, so that they do not make each other retry.
 //!
-//! A turn ends when the update's write is queued. The next read follows that write on the connection,
-//! so each update takes one round trip. An update that writes nothing leaves its read to the next.
+//! A turn ends when the update's write is answered. Sending the next read directly behind that write
+//! would be twice as fast, but leave other clients no round trip in which the node is unchanged.
+//!
+//! An update that writes nothing leaves its read to the next.
 
 use core::time::Duration;
 use std::sync::{Arc, OnceLock};

@@ -36,7 +36,7 @@ async fn stored(client: &Client) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_updates_cost_two_requests_and_one_round_trip_each() {
+async fn concurrent_updates_cost_two_requests_each() {
     for tasks in [10, 300] {
         let (cluster, client) = cluster_and_client().await;
         let requests = || cluster.requests().values().sum::<u64>();
@@ -45,8 +45,26 @@ async fn concurrent_updates_cost_two_requests_and_one_round_trip_each() {
         join_all((0..tasks).map(async |_| add_one_below(&client, u32::MAX).await.unwrap())).await;
 
         assert_eq!(requests() - requests_before, 2 * u64::from(tasks));
-        assert!(start.elapsed() < ROUND_TRIP * tasks * 5 / 4, "{:?}", start.elapsed());
+        assert!(start.elapsed() < ROUND_TRIP * tasks * 5 / 2, "{:?}", start.elapsed());
         assert_eq!(stored(&client).await, tasks.to_string());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_with_a_backlog_does_not_starve_another() {
+    let (cluster, client) = cluster_and_client().await;
+    let other = connect(&cluster).await;
+    let backlog = join_all((0..1_000).map(|_| add_one_below(&client, u32::MAX)));
+    let others_updates = async {
+        for _ in 0..20 {
+            tokio::time::sleep(ROUND_TRIP * 7 / 2).await;
+            add_one_below(&other, u32::MAX).await.unwrap();
+        }
+    };
+
+    tokio::select! {
+        _ = backlog => panic!("the other client had to wait for the whole backlog"),
+        () = others_updates => {}
     }
 }
 

@@ -1,6 +1,6 @@
 //! The throughput of locks and semaphores as more workers compete for them.
 
-use zk_proto::recipes::{Lock, Semaphore};
+use zk_proto::recipes::{Lock, Semaphore, ensure_path};
 
 use crate::support::contention::{Expected, OperationCounter, Sessions, assert_throughputs, measure_throughputs};
 
@@ -51,6 +51,10 @@ async fn lock_repeatedly(lock: Lock, counter: OperationCounter) {
 #[tokio::test(start_paused = true)]
 async fn a_semaphore_grants_a_lease_in_two_round_trips() {
     let measured = measure_throughputs(Sessions::PerWorker, async |client, counter| {
+        // The first uses of a new path would outlast the warm-up.
+        for parent in ["/semaphore/locks", "/semaphore/leases"] {
+            ensure_path(&client, parent, None).await.unwrap();
+        }
         let semaphore = Semaphore::new(&client, "/semaphore", 5).unwrap().fast_handover();
         loop {
             let lease = semaphore.acquire().await.unwrap();

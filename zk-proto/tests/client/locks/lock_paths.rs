@@ -41,6 +41,10 @@ async fn a_path_for_each_id_leaves_nothing_behind() {
         drop(RwLock::new(&client, &path("read")).unwrap().read().await.unwrap());
         drop(RwLock::new(&client, &path("downgraded")).unwrap().write().await.unwrap().downgrade().await.unwrap());
         drop(Semaphore::new(&client, &path("leased"), 2).unwrap().acquire().await.unwrap());
+        drop(Semaphore::new(&client, &path("leased-twice"), 2).unwrap().acquire_many(2).await.unwrap());
+        let step = || lock_once(Lock::new(&client, &path("steps")).unwrap());
+        tokio::join!(step(), step());
+        step().await;
     }
     tokio::time::sleep(SECOND).await;
 
@@ -48,11 +52,11 @@ async fn a_path_for_each_id_leaves_nothing_behind() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn fixed_paths_stay_from_their_second_use_and_cost_two_writes() {
+async fn fixed_paths_stay_from_their_fourth_use_and_cost_two_writes() {
     let (cluster, client) = cluster_and_client().await;
     let lock = |order: u64| Lock::new(&client, &format!("/locks/{}", order % 8)).unwrap();
     let mut tokens = Vec::new();
-    for order in 0..16 {
+    for order in 0..32 {
         tokens.push(lock_once(lock(order)).await);
     }
     let zxid = cluster.zxid();

@@ -168,17 +168,21 @@ async fn a_foreign_contender_fails_all_waiting_calls_within_two_timeouts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn writers_share_a_contender_and_readers_do_not() {
-    let (cluster, client, rival) = two_clients().await;
-    let _held = RwLock::new(&rival, "/l").unwrap().write().await.unwrap();
-    let lock = RwLock::new(&client, "/l").unwrap();
-    let mut writers = pin!(join_all((0..5).map(|_| lock.write())));
-    let mut readers = pin!(join_all((0..3).map(|_| lock.read())));
+async fn queued_writers_are_not_separated_by_later_readers() {
+    let (_cluster, client, rival) = two_clients().await;
+    let (writers, readers) = (RwLock::new(&client, "/l").unwrap(), RwLock::new(&rival, "/l").unwrap());
+    let read_for_ever = async {
+        loop {
+            let _guard = readers.read().await.unwrap();
+            sleep(SECOND).await;
+        }
+    };
+    let writes = join_all((0..20).map(async |_| drop(writers.write_within(3 * SECOND).await.unwrap())));
 
-    timeout(SECOND, &mut writers).await.unwrap_err();
-    timeout(SECOND, &mut readers).await.unwrap_err();
-
-    assert_eq!(cluster.children("/l").unwrap().len(), 1 + 1 + 3);
+    tokio::select! {
+        _ = read_for_ever => {}
+        _ = writes => {}
+    }
 }
 
 #[tokio::test(start_paused = true)]

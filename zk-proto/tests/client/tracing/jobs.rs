@@ -26,14 +26,14 @@ fn a_failure_an_overrun_skipped_periods_and_a_cancellation_are_logged() {
 #[test]
 fn a_closure_that_outlives_its_time_limit_is_logged_in_each_period() {
     record_recipes(async |env, recorder| {
-        let hang = std::sync::Arc::new(std::sync::Barrier::new(2));
+        let hang = Arc::new(std::sync::Barrier::new(2));
         let job = async |turn: &Turn| {
             let hang = hang.clone();
-            let closure = turn.held().run_blocking(move |_| _ = hang.wait());
+            let closure = Box::pin(turn.held().run_blocking(move |_| _ = hang.wait()));
             env.timeout_ms(1_000, closure).await.map(drop).ok_or("too slow")
         };
 
-        assert!(env.timeout_ms(250_000, run_every(&env.client, "/a", PERIOD, job)).await.is_none());
+        assert!(env.timeout_ms(250_000, Box::pin(run_every(&env.client, "/a", PERIOD, job))).await.is_none());
 
         let events = recorder.take_above_debug(&env).await;
         hang.wait();

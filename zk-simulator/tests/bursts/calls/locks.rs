@@ -70,11 +70,11 @@ fn locks(table: &mut Table) {
         .burst("read_within", &[Shared(Superlinear)], async |lock, _| lock.read_within(HOUR).or_none().await)
         // Readers share the lock, so every `read_now` can succeed, and each creates a node.
         .burst("read_now", &[Shared(Superlinear)], async |lock, _| lock.read_now().or_none().await)
-        .burst("write+release", &[Shared(Linear)], async |lock, _| lock.write().await?.release().await)
+        .burst("write+release", &[Shared(Superlinear)], async |lock, _| lock.write().await?.release().await)
         .burst("write+downgrade", &[Shared(Superlinear), Separate(NodePerCall)], async |lock, _| {
             lock.write().await?.downgrade().await
         })
-        .burst("write_within", &[Shared(Linear)], async |lock, _| lock.write_within(HOUR).or_none().await)
+        .burst("write_within", &[Shared(Superlinear)], async |lock, _| lock.write_within(HOUR).or_none().await)
         .burst("write_now", &[Shared(Linear)], async |lock, _| lock.write_now().or_none().await)
         .burst("contenders", &[Shared(Linear)], async |lock, _| lock.contenders().await);
     table

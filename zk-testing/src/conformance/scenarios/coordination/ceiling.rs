@@ -113,8 +113,7 @@ pub async fn a_writer_without_a_number_downgrades_before_the_waiters(context: Te
     let lock = RwLock::new(&client, "/lock").unwrap();
     let writer = with_timeout(lock.write()).await.unwrap();
     let readers_lock = lock.clone();
-    // Its own data gives it its own contender.
-    let writers_lock = lock.clone().data("second");
+    let writers_lock = lock.clone();
     let reading = context.spawn(async move { readers_lock.read().await.unwrap() });
     wait_for_count(2, || lock.contenders()).await;
     let writing = context.spawn(async move { writers_lock.write().await.unwrap() });
