@@ -34,14 +34,14 @@ impl NewContainers {
         Self((levels > 0 && client.count_created_path(parent) <= MAX_DELETIONS).then(|| Arc::new(levels)))
     }
 
-    /// Lets the last of the `leases` that one turn has created delete their parent. It also takes over
-    /// the outer container of the internal lock, which it outlives.
+    /// If the internal `lock` has created the semaphore's path, leaves that and the leases' parent to
+    /// the last of the `leases`. An existing path may be in use, so its containers stay.
     pub(crate) fn share(lock: &mut OwnNode, leases: &mut [OwnNode]) {
-        if leases.iter().any(|lease| lease.containers.0.is_some()) {
-            let levels = lock.containers.0.as_mut().map_or(1, |levels| *core::mem::replace(levels, Arc::new(1)));
-            let shared = Self(Some(Arc::new(levels)));
-            leases.iter_mut().for_each(|lease| lease.containers = shared.clone());
-        }
+        let is_path_new = lock.containers.0.take().is_some_and(|levels| *levels == 2);
+        let is_parent_new = leases.iter().any(|lease| lease.containers.0.is_some());
+        lock.containers = Self(is_path_new.then(|| Arc::new(1)));
+        let shared = Self((is_path_new && is_parent_new).then(|| Arc::new(2)));
+        leases.iter_mut().for_each(|lease| lease.containers = shared.clone());
     }
 
     /// Deletes `node` and the containers, or nothing. Returns false if the caller still has to delete
