@@ -12,7 +12,7 @@ use std::{
 use super::{
     futures::{BoxFuture, first},
     observable::{Observable, Status, Subscription, standalone_channel},
-    session::{or_client_ended, wait_for_close},
+    session::{client_ended_error, wait_for_close},
 };
 use crate::client::{Client, Error};
 
@@ -64,7 +64,9 @@ pub(crate) async fn run_in_background<T: Send + 'static>(
         }
     };
     let result = BackgroundPoll::start(client, Box::pin(unless_closed)).output().await;
-    or_client_ended(client, result.flatten()).await?
+    // The step's first poll belongs to no task, so it has spent nothing.
+    client.spend_budget().await;
+    result.flatten().unwrap_or_else(|| Err(client_ended_error(client)))
 }
 
 struct Progress<T> {
