@@ -51,6 +51,8 @@ pub(crate) struct Row {
     /// Whether the calls share one path or use separate ones.
     pub(crate) paths: Paths,
     pub(crate) growth: Growth,
+    /// Whether a `LARGE` burst would outlast the simulator's time limit, so that `MEDIUM` applies.
+    pub(crate) is_in_turn: bool,
     pub(crate) setup: Setup,
 }
 
@@ -67,7 +69,7 @@ impl Row {
         if !is_large {
             return Ok(());
         }
-        let size = if self.growth == Growth::NodePerCall { MEDIUM } else { LARGE };
+        let size = if self.growth == Growth::NodePerCall || self.is_in_turn { MEDIUM } else { LARGE };
         self.check_growth(size, self.growth)
     }
 

@@ -30,10 +30,10 @@ fn allow_declined<T>(result: Result<T, client::Error>) -> Result<(), client::Err
 fn updates(table: &mut Table) {
     table
         .recipe("data", create_node_with_child)
-        .burst("update", &[Shared(Linear), Separate(Linear)], async |target, text| {
+        .burst("update", &[InTurn, Separate(Linear)], async |target, text| {
             update(&target.client, &target.path, |_| Change::set(text.clone())).await
         })
-        .burst("try_update", &[Shared(Linear)], async |target, text| {
+        .burst("try_update", &[InTurn], async |target, text| {
             try_update(&target.client, &target.path, |_| Fallible::Ok(Change::set(text.clone()))).await
         })
         .burst("transact", &[Shared(Superlinear), Separate(Linear)], async |target, _| {
@@ -43,10 +43,8 @@ fn updates(table: &mut Table) {
         .recipe("Update(exact)", async |target| {
             Ok(Update::new(&target.client, &target.path)?.effect(Effect::ExactlyOnce))
         })
-        .burst("run", &[Shared(Linear), Separate(Linear)], async |update, text| {
-            update.run(|_| Change::set(text.clone())).await
-        })
-        .burst("try_run", &[Shared(Linear)], async |update, text| {
+        .burst("run", &[InTurn, Separate(Linear)], async |update, text| update.run(|_| Change::set(text.clone())).await)
+        .burst("try_run", &[InTurn], async |update, text| {
             update.try_run(|_| Fallible::Ok(Change::set(text.clone()))).await
         });
 }
@@ -63,8 +61,8 @@ fn numbers(table: &mut Table) {
         // The client merges concurrent additions into one write, so they do not conflict.
         .burst("add", &[Shared(Linear)], async |number, _| number.add(1).await)
         // `set` and `update` are not merged, and each call retries until its own write wins.
-        .burst("set", &[Shared(Linear), Separate(Linear)], async |number, _| number.set(1).await)
-        .burst("update", &[Shared(Linear)], async |number, _| number.update(|old| Some(old + 1)).await)
+        .burst("set", &[InTurn, Separate(Linear)], async |number, _| number.set(1).await)
+        .burst("update", &[InTurn], async |number, _| number.update(|old| Some(old + 1)).await)
         .burst("compare_and_set", &[Shared(Linear)], async |number, _| {
             allow_declined(number.compare_and_set(0, 1).await)
         });
@@ -89,13 +87,13 @@ fn values(table: &mut Table) {
             Ok((view, value))
         })
         // Even the unconditional `set` reads the node first, and writes with a version check.
-        .burst("set", &[Shared(Linear)], async |(_, value), text| value.set(&text).await)
+        .burst("set", &[InTurn], async |(_, value), text| value.set(&text).await)
         .burst("set_if_missing", &[Shared(Linear)], async |(_, value), text| value.set_if_missing(&text).await)
         .burst("compare_and_set", &[Shared(Linear)], async |(view, value), text| {
             allow_declined(value.compare_and_set(view, &text).await)
         })
-        .burst("update", &[Shared(Linear)], async |(_, value), text| value.update(|_| Some(text.clone())).await)
-        .burst("try_update", &[Shared(Linear)], async |(_, value), text| {
+        .burst("update", &[InTurn], async |(_, value), text| value.update(|_| Some(text.clone())).await)
+        .burst("try_update", &[InTurn], async |(_, value), text| {
             value.try_update(|_| Fallible::Ok(Some(text.clone()))).await
         });
     table
@@ -104,7 +102,7 @@ fn values(table: &mut Table) {
             let view = map.synced().await?;
             Ok((view, map))
         })
-        .burst("set(one key)", &[Shared(Linear)], async |(_, map), text| map.set("key", &text).await)
+        .burst("set(one key)", &[InTurn], async |(_, map), text| map.set("key", &text).await)
         // In the map's other rows, each call has its own key, so there are no conflicts.
         .burst("set+remove", &[Shared(Linear)], async |(_, map), key| {
             map.set(&key, &key).await?;

@@ -50,7 +50,7 @@ fn locks(table: &mut Table) {
         });
     table
         .recipe("Lock(prefix)", async |target| Ok(Lock::new(&target.client, &target.path)?.node_prefix("lock_")?))
-        .burst("acquire", &[Shared(Linear)], async |lock, _| lock.acquire().await)
+        .burst("acquire", &[InTurn], async |lock, _| lock.acquire().await)
         .burst("acquire_now", &[Shared(Linear)], async |lock, _| lock.acquire_now().or_none().await);
     // These calls add no contender, so the queue has one node however many of them run.
     table
@@ -81,10 +81,10 @@ fn locks(table: &mut Table) {
         .recipe("MultiLock", async |target| {
             Ok(MultiLock::new(&target.client, [format!("{}-b", target.path), target.path])?)
         })
-        .burst("acquire+release", &[Shared(Linear), Separate(NodePerCall)], async |locks, _| {
+        .burst("acquire+release", &[InTurn, Separate(NodePerCall)], async |locks, _| {
             locks.acquire().await?.release().await
         })
-        .burst("acquire_within", &[Shared(Linear)], async |locks, _| locks.acquire_within(HOUR).or_none().await)
+        .burst("acquire_within", &[InTurn], async |locks, _| locks.acquire_within(HOUR).or_none().await)
         .burst("acquire_now", &[Shared(Linear)], async |locks, _| locks.acquire_now().or_none().await);
 }
 
@@ -99,8 +99,8 @@ fn semaphore(
             Fallible::Ok(semaphore.acquire().await?.release().await?)
         })
         .burst("acquire_within", &[Shared(Linear)], async |semaphore, _| semaphore.acquire_within(HOUR).or_none().await)
-        .burst("acquire_many", &[Shared(Linear)], async |semaphore, _| semaphore.acquire_many(2).await)
-        .burst("acquire_many_within", &[Shared(Linear)], async |semaphore, _| {
+        .burst("acquire_many", &[InTurn], async |semaphore, _| semaphore.acquire_many(2).await)
+        .burst("acquire_many_within", &[InTurn], async |semaphore, _| {
             semaphore.acquire_many_within(2, HOUR).or_none().await
         })
         .burst("acquire_now", &[Shared(Linear), Separate(NodePerCall)], async |semaphore, _| {
@@ -123,19 +123,19 @@ fn single_jobs(table: &mut Table) {
 fn time_leases(table: &mut Table) {
     table
         .recipe("TimeLease", async |target| Ok(TimeLease::new(&target.client, &target.path, "host", wall_clock)?))
-        .burst("obtain_now", &[Shared(Linear), Separate(NodePerCall)], async |lease, _| lease.obtain_now(HOUR).await);
+        .burst("obtain_now", &[InTurn, Separate(NodePerCall)], async |lease, _| lease.obtain_now(HOUR).await);
     table
         .recipe("TimeLease(held)", async |target| {
             let lease = TimeLease::new(&target.client, &target.path, "host", wall_clock)?;
             lease.obtain_now(HOUR).await?;
             Ok(lease)
         })
-        .burst("give_up", &[Shared(Linear)], async |lease, _| lease.give_up().await);
+        .burst("give_up", &[InTurn], async |lease, _| lease.give_up().await);
     table
         .recipe("MultiTimeLease", async |target| {
             Ok(MultiTimeLease::new(&target.client, &target.path, 2, "host", wall_clock)?)
         })
-        .burst("obtain_now", &[Shared(Linear)], async |leases, _| leases.obtain_now(HOUR).await);
+        .burst("obtain_now", &[InTurn], async |leases, _| leases.obtain_now(HOUR).await);
 }
 
 fn barriers(table: &mut Table) {

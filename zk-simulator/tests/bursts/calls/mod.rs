@@ -14,7 +14,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use self::Expected::{Separate, Shared};
+use self::Expected::{InTurn, Separate, Shared};
 use crate::{
     burst::{Call, Fallible, Paths, Setup, Target},
     row::{
@@ -29,6 +29,8 @@ enum Expected {
     /// All calls use one path. The cost is superlinear if they conflict and retry, or if each lists
     /// the nodes of the others.
     Shared(Growth),
+    /// As `Shared(Linear)`, for calls that run one after the other, and each take several round trips.
+    InTurn,
     /// Each call has a path of its own.
     Separate(Growth),
 }
@@ -94,9 +96,17 @@ impl<O: Copy + Send + Sync + 'static> RecipeRows<'_, O> {
         for &expectation in expected {
             let (paths, growth) = match expectation {
                 Shared(growth) => (Paths::Shared, growth),
+                InTurn => (Paths::Shared, Linear),
                 Separate(growth) => (Paths::Separate, growth),
             };
-            self.table.0.push(Row { name: format!("{}::{name}", self.name), paths, growth, setup: setup.clone() });
+            let is_in_turn = matches!(expectation, InTurn);
+            self.table.0.push(Row {
+                name: format!("{}::{name}", self.name),
+                paths,
+                growth,
+                is_in_turn,
+                setup: setup.clone(),
+            });
         }
         self
     }
