@@ -252,6 +252,8 @@ define_scenarios! {
     }
     locks: Recipe {
         a_lock_has_one_holder_at_a_time_in_order_of_arrival,
+        the_calls_of_one_client_share_a_contender_and_keep_their_order,
+        a_release_deletes_the_path_that_its_acquire_has_created needs [ContainersAndTtls],
         trying_a_lock_creates_no_waiter,
         writes_of_a_former_holder_are_refused,
         a_lock_is_in_doubt_while_disconnected_and_still_held_afterwards needs [ResumableSessions],
