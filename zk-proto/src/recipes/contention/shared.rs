@@ -59,7 +59,7 @@ struct SharedState {
     /// The attempt of a cancelled call, until the next call continues it.
     left_attempt: Option<Attempt>,
     /// A foreign contender takes a session timeout to fail an attempt. So that error also goes to the
-    /// calls up to this number, which have waited as long.
+    /// calls up to this number, which were waiting during that attempt.
     foreign_error: Option<(u64, Error)>,
 }
 
