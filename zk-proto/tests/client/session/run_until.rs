@@ -42,15 +42,17 @@ async fn a_refused_login_ends_work_that_makes_no_call() -> TestResult {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_close_by_the_work_itself_is_no_error() -> TestResult {
-    let (_cluster, client) = cluster_and_client().await;
-    let work = async {
-        client.close().await?;
-        // As if its `close` were still flushing the log.
-        pending::<Result<(), Error>>().await
-    };
+async fn work_that_closes_the_client_itself_decides_the_result() {
+    for result in [Ok(()), Err(Error::from(ErrorKind::Declined))] {
+        let (_cluster, client) = cluster_and_client().await;
+        let work = async {
+            client.close().await?;
+            sleep_secs(1).await;
+            result.clone()
+        };
 
-    Ok(client.run_until(pending::<()>(), work).await?)
+        assert_eq!(client.run_until(pending::<()>(), work).await, result);
+    }
 }
 
 #[tokio::test(start_paused = true)]
