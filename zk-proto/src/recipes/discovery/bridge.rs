@@ -116,7 +116,9 @@ async fn follow_outages(client: Background, directory: ServiceDirectory, publish
                 Some(State::Connected { timeout, read_only: false, .. }) => {
                     let Some(Outage { noticed, began_with_silence, earlier }) = outage.take() else { continue };
                     let is_long = client.driver_time().saturating_since(noticed) >= timeout / OUTAGE_DIVISOR;
-                    if (is_long || began_with_silence) && !earlier.is_empty() {
+                    // Stalls that keep recurring must not keep the same instances for ever.
+                    let starts_bridge = is_long || (began_with_silence && bridge_end.is_none());
+                    if starts_bridge && !earlier.is_empty() {
                         publisher.update(|remembered| remembered.set(Some(earlier)));
                         bridge_end = Some(client.sleep(timeout * BRIDGE_TIMEOUTS));
                     }

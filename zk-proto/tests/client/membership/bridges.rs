@@ -117,6 +117,25 @@ async fn a_stall_that_can_expire_an_idle_instance_is_bridged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn short_stalls_do_not_prolong_a_bridge() {
+    let mut service = Service::start().await;
+    for round in 0..3 {
+        service.providers[0].caught_up().await.unwrap();
+        service.cluster.pause();
+        sleep_secs(7).await;
+        service.cluster.resume();
+        service.providers[0].synced().await.unwrap();
+        if round == 0 {
+            service.unlist("bcde").await;
+            assert_eq!(service.chosen_ids().await, "abcde");
+        }
+        sleep_secs(5).await;
+    }
+
+    assert_eq!(service.chosen_ids().await, "a");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_bridge_does_not_end_during_the_next_outage() {
     let mut service = Service::start().await;
     service.outage(30).await;
