@@ -29,6 +29,10 @@ impl Sighting {
         self.replace(Some(Seen::Rival));
     }
 
+    pub(crate) fn clear(&self) {
+        self.replace(None);
+    }
+
     pub(super) fn record_foreign(&self, error: Error) {
         self.replace(Some(Seen::Foreign(error)));
     }

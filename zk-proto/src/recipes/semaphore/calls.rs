@@ -145,8 +145,12 @@ impl WaitingCalls {
             let leases = leases.by_ref().take(call.count).collect();
             call.finish(Ok(Attempt::Granted(Grant { leases, max, room })));
         }
-        // The holders are the rivals of the later calls.
-        self.sighting.record();
+        // The holders are rivals only of a call that does not fit beside them.
+        if self.first_count().is_some_and(|count| count > room) {
+            self.sighting.record();
+        } else {
+            self.sighting.clear();
+        }
     }
 }
 

@@ -104,6 +104,26 @@ async fn calls_behind_their_own_client_are_told_that_it_is_busy() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stalled_server_does_not_make_a_free_semaphore_look_busy() {
+    let (cluster, client, _rival) = two_clients().await;
+    let semaphore = Semaphore::new(&client, "/s", 50).unwrap();
+    let calls = join_all((0..200).map(async |number| {
+        sleep(ROUND_TRIP * number).await;
+        semaphore.acquire_within(SECOND / 4).await.err()
+    }));
+    let stall = async {
+        sleep(SECOND).await;
+        cluster.pause();
+    };
+
+    let (errors, ()) = tokio::join!(calls, stall);
+
+    let errors = Vec::from_iter(errors.into_iter().flatten());
+    assert!(errors.len() >= 100, "{}", errors.len());
+    assert!(errors.iter().all(|error| matches!(error.kind(), ErrorKind::TimedOut { .. })), "{errors:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_try_does_not_overtake_a_waiting_call_of_its_client() {
     let (_cluster, client, _rival) = two_clients().await;
     let lock = lock(&client);
