@@ -3,7 +3,7 @@
 //!
 //! Types that are part of the session's events, such as why a link was lost, print their variants
 //! instead: those are for logs. The losses of recipes print both: see
-//! `recipes/support/loss_debug.rs`.
+//! `recipes/reporting/loss_debug.rs`.
 
 use core::fmt;
 

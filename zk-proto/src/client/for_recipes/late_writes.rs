@@ -1,5 +1,5 @@
 //! Asks the session whether a write can still be applied after its connection was lost.
-//! `recipes::support::lost_write` explains late writes.
+//! `recipes::lost_write` explains late writes.
 
 use crate::{
     Zxid,

@@ -1,7 +1,7 @@
 //! Records which ephemeral nodes of a session belong to recipes, and which of them are in use.
 //!
 //! After each reconnect, a background task searches for orphans and deletes them. The ledger tells
-//! that task where to look, and which nodes to leave alone. `recipes::support::orphans` explains
+//! that task where to look, and which nodes to leave alone. `recipes::nodes::orphans` explains
 //! orphans, and the tags that mark most nodes of recipes.
 //!
 //! | a recipe's node | is recognized by | is in use |

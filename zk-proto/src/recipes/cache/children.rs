@@ -18,7 +18,7 @@ use crate::{
     Zxid,
     client::{Client, Error, ErrorKind},
     path,
-    recipes::support::{cleanup::child, wakers::Wait},
+    recipes::{nodes::cleanup::child, tasks::wakers::Wait},
 };
 
 /// A local copy of a node's children (their names, data and `Stat`s), kept up to date.

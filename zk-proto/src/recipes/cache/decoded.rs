@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::{CachedNode, ChildrenCache, ChildrenView};
-use crate::{client::Error, recipes::support::persistent_map::PersistentMap};
+use crate::{client::Error, recipes::cache::persistent_map::PersistentMap};
 
 /// Decoded values, sorted by node name. Clones share the unchanged entries.
 pub(crate) type Values<T> = PersistentMap<T>;

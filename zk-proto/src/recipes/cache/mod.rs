@@ -60,6 +60,7 @@ mod list_watch;
 mod mirror;
 mod node;
 mod periodic_check;
+pub(super) mod persistent_map;
 mod quarantine;
 mod shared;
 mod tree;

@@ -1,6 +1,6 @@
 //! Periodically checks each node of a cache with `exists`, one node at a time.
 //!
-//! A server [withholds](crate::recipes::support::recheck) the watch events of a node that the
+//! A server [withholds](crate::recipes::requests::recheck) the watch events of a node that the
 //! client may not read. These checks find the changes that the cache has missed in that way.
 
 use core::{future::Future, pin::Pin};
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::shared::Shared;
 use crate::{
     client::{Background, Error},
-    recipes::support::recheck::{Checker, rate_limited_check, wait_between_checks},
+    recipes::requests::recheck::{Checker, rate_limited_check, wait_between_checks},
     record::Stat,
 };
 

@@ -16,7 +16,7 @@ use super::mirror::{
 use crate::{
     Instant,
     client::{Client, Error, ErrorKind},
-    recipes::support::backoff::{Backoff, jittered},
+    recipes::requests::backoff::{Backoff, jittered},
 };
 
 /// The reads that have caused disconnects, by path.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Unreadable, mirror::nodes::CachedNode};
-use crate::{Zxid, client::Error, recipes::support::persistent_map::PersistentMap};
+use crate::{Zxid, client::Error, recipes::cache::persistent_map::PersistentMap};
 
 /// An immutable snapshot of a [`TreeCache`](super::TreeCache). Later changes do not affect it.
 #[derive(Clone, Debug)]

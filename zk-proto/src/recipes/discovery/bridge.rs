@@ -11,7 +11,7 @@ use super::{ServiceDirectory, ServiceView};
 use crate::{
     Instant,
     client::{Background, Sleep},
-    recipes::support::{
+    recipes::tasks::{
         futures::first,
         observable::{Publisher, Status, Subscription, status_channel},
         wakers::Wait,

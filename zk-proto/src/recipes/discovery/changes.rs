@@ -12,7 +12,7 @@ use std::{
 use futures_core::{FusedStream, Stream};
 
 use super::{DiscoveredInstance, ServiceProvider, ServiceView, bridge::Listed};
-use crate::{client::budget::Debt, recipes::support::wakers::Wait};
+use crate::{client::budget::Debt, recipes::tasks::wakers::Wait};
 
 type Change = (String, Option<Arc<DiscoveredInstance>>);
 

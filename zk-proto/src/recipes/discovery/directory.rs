@@ -17,7 +17,10 @@ use crate::{
     client::{Client, Error, for_recipes::Skip},
     recipes::{
         cache::{CachedNode, ChildrenCache, ChildrenView, Decoded, Values},
-        support::{change::is_placeholder, report::Report, revision::Revision, wakers::Wait},
+        data::change::is_placeholder,
+        nodes::revision::Revision,
+        reporting::report::Report,
+        tasks::wakers::Wait,
     },
 };
 

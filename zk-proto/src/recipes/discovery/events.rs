@@ -12,7 +12,7 @@ use std::{
 use futures_core::{FusedStream, Stream};
 
 use super::{DiscoveredInstance, ServiceDirectory, ServiceView};
-use crate::{client::budget::Debt, recipes::support::wakers::Wait};
+use crate::{client::budget::Debt, recipes::tasks::wakers::Wait};
 
 impl ServiceDirectory {
     /// Returns the events from now on, beginning with the current instances.

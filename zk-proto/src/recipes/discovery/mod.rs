@@ -24,7 +24,7 @@ use super::{ChildrenCache, OnChange, OnForeign};
 use crate::{
     client::{Client, Error},
     path,
-    recipes::{support::cleanup::child, update::Witness},
+    recipes::{data::update::Witness, nodes::cleanup::child},
     record::Acl,
 };
 

@@ -12,8 +12,9 @@ use crate::{
     client::Error,
     path,
     recipes::{
-        kept::{Kept, KeptMode, KeptNode, KeptState, Presence},
-        support::{cleanup::child, futures::HandleFuture},
+        membership::kept::{Kept, KeptMode, KeptNode, KeptState, Presence},
+        nodes::cleanup::child,
+        tasks::futures::HandleFuture,
     },
 };
 

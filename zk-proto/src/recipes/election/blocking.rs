@@ -6,8 +6,9 @@ use super::{LeadershipLoss, Term, status::SharedStatus};
 use crate::{
     client::Client,
     recipes::{
-        lock::{BlockingWork, Holding},
-        support::{fence::Sealed, futures::BoxFuture},
+        data::fence::Sealed,
+        locks::lock::{BlockingWork, Holding},
+        tasks::futures::BoxFuture,
     },
 };
 

@@ -10,12 +10,9 @@ use crate::{
     client::{Error, ErrorKind},
     code::ErrorCode,
     recipes::{
-        lock::FencingToken,
-        support::{
-            open_node::refuse_if_more_open,
-            parents::ensure_ancestors_of,
-            session::{retry_in_any_session, sync_then_read, wait_if_retryable_in_session},
-        },
+        locks::lock::FencingToken,
+        nodes::{open_node::refuse_if_more_open, parents::ensure_ancestors_of},
+        requests::session::{retry_in_any_session, sync_then_read, wait_if_retryable_in_session},
     },
     request::{Create2, MultiFailure},
 };

@@ -9,8 +9,8 @@ use crate::{
     SessionId,
     client::Error,
     recipes::{
-        lock::{FailingCheck, FencingToken, LockGuard},
-        support::fence::{FenceCheck, Sealed},
+        data::fence::{FenceCheck, Sealed},
+        locks::lock::{FailingCheck, FencingToken, LockGuard},
     },
     request::{Op, Version},
 };

@@ -32,14 +32,14 @@ use crate::{
     client::{Client, Error, ErrorKind, ResponseFuture},
     code::ErrorCode,
     recipes::{
-        support::{
+        data::update::Witness,
+        lost_write::{LateWriteTracker, Verdict},
+        nodes::guid::Guid,
+        requests::{
             backoff::Backoff,
-            futures::first,
-            guid::Guid,
-            lost_write::{LateWriteTracker, Verdict},
             session::{client_ended_error, wait_for_close, wait_if_retryable_in_session},
         },
-        update::Witness,
+        tasks::futures::first,
     },
     record::{Acl, Stat},
 };
@@ -325,7 +325,7 @@ impl Deletion {
     /// * If it exists, the delete was not applied, and the take starts again.
     ///
     /// The second case has an exception. A stalled server may still
-    /// [deliver](crate::recipes::support::lost_write) the lost delete, which would remove an item
+    /// [deliver](crate::recipes::lost_write) the lost delete, which would remove an item
     /// that no consumer got. If that is possible, the consumer resends a plain delete in its current
     /// session, so that the late copy finds no node.
     async fn resolve_by_entry(&self) -> DeleteOutcome {

@@ -19,11 +19,13 @@ use super::{
 };
 use crate::{
     client::{Client, Error, for_recipes::UnsentWrite},
-    recipes::support::{
-        observable::{Observable, Publisher, Status, Subscription, standalone_channel},
-        registry::{Entry, Registry},
-        report::Report,
-        session::client_ended_error,
+    recipes::{
+        reporting::report::Report,
+        requests::session::client_ended_error,
+        tasks::{
+            observable::{Observable, Publisher, Status, Subscription, standalone_channel},
+            registry::{Entry, Registry},
+        },
     },
 };
 

@@ -24,10 +24,12 @@ use super::{
 use crate::{
     client::{Error, ErrorKind, Watcher},
     code::AddWatchMode,
-    recipes::support::{
-        futures::{FutureExt, first},
-        recheck::next_answered_check,
-        session::{client_ended_error, retry_in_session, wait_for_close},
+    recipes::{
+        requests::{
+            recheck::next_answered_check,
+            session::{client_ended_error, retry_in_session, wait_for_close},
+        },
+        tasks::futures::{FutureExt, first},
     },
     record::Stat,
 };

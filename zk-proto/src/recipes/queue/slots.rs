@@ -17,9 +17,9 @@ use std::{
 
 use crate::{
     client::{Client, Error},
-    recipes::support::{
-        observable::{Observable, Publisher, Status, status_channel},
-        session::or_client_ended,
+    recipes::{
+        requests::session::or_client_ended,
+        tasks::observable::{Observable, Publisher, Status, status_channel},
     },
 };
 

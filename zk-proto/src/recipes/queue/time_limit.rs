@@ -15,7 +15,7 @@ use super::{entries::store::TIMED_OUT_UNAPPLIED, take::WaitLimit};
 use crate::{
     Instant,
     client::{Client, Error, ErrorKind},
-    recipes::support::futures::BoxFuture,
+    recipes::tasks::futures::BoxFuture,
 };
 
 /// How long a take still competes for items after its limit. It is long enough for a burst of

@@ -10,7 +10,7 @@
 //!    again when the `create` is checked, and the `create` lands.
 //!
 //! This file records steps 1 and 2. Behind a balancer, any address may lead to A, so every
-//! abandoned handshake counts. `recipes::support::lost_write` has the remedies.
+//! abandoned handshake counts. `recipes::lost_write` has the remedies.
 
 use alloc::boxed::Box;
 use core::time::Duration;

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 
-use crate::{Zxid, path, recipes::support::revision::Revision, record::Stat};
+use crate::{Zxid, path, recipes::nodes::revision::Revision, record::Stat};
 
 /// A cached node: its data and `Stat` as the cache last read them.
 #[doc(alias = "ChildData")]

@@ -9,12 +9,11 @@ use crate::{
     acl::Perms,
     client::{Client, Error, ErrorKind},
     code::ErrorCode,
-    recipes::support::{
-        futures::{BoxFuture, join},
-        open_node::perms_of_all,
-        parents::ensure_containers,
-        report::Report,
-        session::retry_in_session,
+    recipes::{
+        nodes::{open_node::perms_of_all, parents::ensure_containers},
+        reporting::report::Report,
+        requests::session::retry_in_session,
+        tasks::futures::{BoxFuture, join},
     },
     record::Acl,
 };

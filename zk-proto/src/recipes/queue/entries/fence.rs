@@ -14,7 +14,7 @@ use crate::{
     SessionId,
     client::Error,
     code::ErrorCode,
-    recipes::support::{report::warn_of_high_number, session::retry_in_session},
+    recipes::{reporting::report::warn_of_high_number, requests::session::retry_in_session},
     request::{Op, SetData},
 };
 

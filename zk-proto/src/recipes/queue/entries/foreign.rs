@@ -12,7 +12,7 @@ use crate::{
     SessionId,
     client::{Error, ErrorKind},
     code::ErrorCode,
-    recipes::support::{cleanup::child, session::retry_in_session},
+    recipes::{nodes::cleanup::child, requests::session::retry_in_session},
     request::Children,
 };
 

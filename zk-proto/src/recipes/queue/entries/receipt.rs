@@ -12,9 +12,10 @@
 use crate::{
     SessionId,
     client::{Client, Error},
-    recipes::support::{
-        cleanup::child, late_nodes::RepeatIfRecreated, lost_write::LateWriteTracker, node_to_delete::NodeToDelete,
-        session::exists_after_sync,
+    recipes::{
+        lost_write::{LateWriteTracker, late_nodes::RepeatIfRecreated},
+        nodes::{cleanup::child, node_to_delete::NodeToDelete},
+        requests::session::exists_after_sync,
     },
     record::Acl,
     request::Op,

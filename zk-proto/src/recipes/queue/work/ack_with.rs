@@ -14,11 +14,10 @@ use crate::{
     SessionId,
     client::{Error, ErrorKind},
     recipes::{
-        support::{
-            futures::BoxFuture, lost_write::LateWriteTracker, retry_loop::RetryLoop, retry_policy::RetryPolicy,
-            session::ErrorClass,
-        },
-        update::{Finisher, Transaction, transact_and_finish},
+        data::update::{Finisher, Transaction, transact_and_finish},
+        lost_write::{LateWriteTracker, retry_loop::RetryLoop},
+        requests::{retry_policy::RetryPolicy, session::ErrorClass},
+        tasks::futures::BoxFuture,
     },
     request::{Delete, Op, Version},
 };

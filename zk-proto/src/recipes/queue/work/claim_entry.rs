@@ -15,7 +15,7 @@ use crate::{
     SessionId,
     client::Error,
     path,
-    recipes::{lock::LockGuard, queue::entries::item::Item},
+    recipes::{locks::lock::LockGuard, queue::entries::item::Item},
 };
 
 impl RawQueue {

@@ -14,7 +14,7 @@ use crate::{
     path,
     recipes::{
         queue::entries::{foreign, store::WatchedChildren},
-        support::{recheck::CheckedWatcher, session::retry_in_session},
+        requests::{recheck::CheckedWatcher, session::retry_in_session},
     },
     request::Children,
 };

@@ -9,12 +9,11 @@ use crate::{
     client::{Error, ErrorKind},
     recipes::{
         Transaction, ValueCodec,
+        data::{update::Put, value::encode},
         queue::entries::{
             name_format::{Label, NameFormat},
             receipt::needs_queue_acl,
         },
-        update::Put,
-        value::encode,
     },
     request::InvalidRequest,
 };

@@ -21,7 +21,7 @@ use crate::{
             take::{WaitLimit, Waited},
             time_limit::TimeLimit,
         },
-        support::futures::BoxFuture,
+        tasks::futures::BoxFuture,
     },
     session::Sent,
 };

@@ -11,12 +11,14 @@ use crate::{
     client::{Client, Error},
     recipes::{
         queue::entries::store::{Store, in_one_session},
-        support::{
+        reporting::report::Report,
+        requests::{
             backoff::Backoff,
+            session::{wait_for_close, wait_for_disconnect},
+        },
+        tasks::{
             futures::first,
             observable::{Observable, Subscription, status_channel},
-            report::Report,
-            session::{wait_for_close, wait_for_disconnect},
         },
     },
 };

@@ -10,12 +10,12 @@ use crate::{
     Instant, SessionId,
     client::{Client, Error},
     recipes::{
-        queue::entries::store::in_one_session,
-        support::{
+        nodes::{
             cleanup::child,
             parents::{ensure_ancestors_of, with_parents},
-            session::retry_in_session,
         },
+        queue::entries::store::in_one_session,
+        requests::session::retry_in_session,
     },
 };
 

@@ -15,15 +15,13 @@ use crate::{
     code::ErrorCode,
     path,
     recipes::{
+        nodes::cleanup::child,
         queue::entries::{
             name_format::{Label, NameFormat},
             store::{Model, Store, in_one_session, num_children},
         },
-        support::{
-            cleanup::child,
-            futures::{BoxFuture, join_all},
-            session::retry_in_any_session,
-        },
+        requests::session::retry_in_any_session,
+        tasks::futures::{BoxFuture, join_all},
     },
     request::InvalidRequest,
 };

@@ -14,6 +14,7 @@ use crate::{
     code::{CreateMode, ErrorCode},
     path,
     recipes::{
+        nodes::{cleanup::child, sequence_limit::ensure_orderable},
         queue::{
             entries::{
                 failed::{RETRY_AFTER, is_caused_by_entry},
@@ -22,15 +23,15 @@ use crate::{
             },
             work::tag::Tag,
         },
-        support::{
+        reporting::report::{Report, warn_of_high_number},
+        requests::{
             backoff::{Backoff, jittered, random_duration},
-            cleanup::child,
+            recheck::CheckedWatcher,
+            session::{ErrorClass, retry_in_session},
+        },
+        tasks::{
             futures::{BoxFuture, first, join, join_all, select_all},
             observable::Observable,
-            recheck::CheckedWatcher,
-            report::{Report, warn_of_high_number},
-            sequence_limit::ensure_orderable,
-            session::{ErrorClass, retry_in_session},
         },
     },
     record::Acl,

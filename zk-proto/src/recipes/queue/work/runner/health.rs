@@ -10,17 +10,15 @@ use crate::{
     client::Error,
     code::CreateMode,
     recipes::{
+        lost_write::protected::{self, NodeSpec},
+        nodes::{cleanup::child, orphans::new_node_guid},
         queue::{entries::store::in_one_session, work::raw::RawQueue},
-        support::{
+        requests::{
             backoff::Backoff,
-            cleanup::child,
-            futures::first,
-            observable::Observable,
-            orphans::new_node_guid,
-            protected::{self, NodeSpec},
             recheck::CheckedWatcher,
             session::{ErrorClass, retry_in_session, wait_for_session},
         },
+        tasks::{futures::first, observable::Observable},
     },
 };
 

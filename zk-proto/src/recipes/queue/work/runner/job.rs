@@ -7,7 +7,7 @@ use super::super::Delivery;
 use crate::{
     Instant,
     client::{Error, ErrorKind},
-    recipes::{CodecError, Hold, Loss, Transaction, support::observable::Observable},
+    recipes::{CodecError, Hold, Loss, Transaction, tasks::observable::Observable},
 };
 
 /// The most characters of a reason that are stored and logged.

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     client::Error,
-    recipes::support::{backoff::random_duration, report::Report},
+    recipes::{reporting::report::Report, requests::backoff::random_duration},
 };
 
 /// As in River. With the back-off below, they last for a weekend.

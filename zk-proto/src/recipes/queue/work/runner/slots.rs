@@ -38,12 +38,14 @@ use crate::{
     path,
     recipes::{
         queue::entries::failed::{MAX_FAILED_ENTRIES, RETRY_AFTER, is_caused_by_entry},
-        support::{
+        reporting::report::Report,
+        requests::{
             backoff::Backoff,
+            session::{ErrorClass, client_ended_error, wait_until_cut_off},
+        },
+        tasks::{
             futures::{BoxFuture, FutureExt},
             observable::Observable,
-            report::Report,
-            session::{ErrorClass, client_ended_error, wait_until_cut_off},
             wakers::Wait,
         },
     },
