@@ -5,14 +5,17 @@
 //! that leaves does not wake the whole queue. A contender becomes a holder when a single child list
 //! contains its node, and no blocking node ahead of it.
 //!
-//! [`ContenderQueue`] has the retry loops. [`attempt`] creates one node and waits. [`shared`]
-//! lets the calls of one client use one contender.
+//! [`ContenderQueue`] has the retry loops. [`attempt`] creates one node, waits, and decides that
+//! the lock is held. [`shared`] lets the calls of one client use one contender.
 
 mod attempt;
 mod foreign;
+mod handover;
 mod order;
+mod pending_try;
 mod shared;
 mod sighting;
+mod ties;
 
 use core::{fmt, num::ParseIntError, str::FromStr};
 use std::sync::Arc;
@@ -36,10 +39,12 @@ use crate::{
     record::{Acl, Stat},
     request::Children,
 };
+pub(crate) use attempt::Acquired;
 use attempt::JoinOutcome;
-pub(crate) use attempt::{Acquired, OwnWatch, PendingTry};
 pub(crate) use foreign::ChildScan;
+pub(crate) use handover::OwnWatch;
 pub(crate) use order::{Contender, lowest_numbered, parse_sequential};
+pub(crate) use pending_try::PendingTry;
 pub(crate) use shared::ContenderOptions;
 pub(crate) use sighting::Sighting;
 
