@@ -2,7 +2,7 @@
 //! the private `MioIo`.
 
 // Shares the test server of `zk-dns`, which no crate exports.
-#[path = "../../zk-dns/tests/support/mod.rs"]
+#[path = "../../internal/zk-dns/tests/support/mod.rs"]
 mod support;
 
 use support::DnsServer;

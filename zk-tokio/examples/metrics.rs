@@ -6,7 +6,7 @@
 //!
 //! The program serves the page over HTTP, requests it once, and prints it. The server needs tokio's
 //! features `net`, `io-util` and `time`. To use a recorder instead, such as that of the crate
-//! `metrics`, see `zk-tests/examples/metrics_bridge.rs`.
+//! `metrics`, see `tests/zk-tests/examples/metrics_bridge.rs`.
 
 use std::{error::Error, io, time::Duration};
 

@@ -132,7 +132,7 @@ fn describe_version() -> String {
     let version = package.rsplit(['#', '@']).next().unwrap_or_default();
     let commit = output_of("git", &["rev-parse", "--short", "HEAD"]);
     // Looks only at the crates, because a run itself changes the results.
-    let is_modified = !output_of("git", &["status", "--porcelain", "--", ":/zk-*"]).is_empty();
+    let is_modified = !output_of("git", &["status", "--porcelain", "--", ":/zk-*", ":/internal"]).is_empty();
     format!("zk-proto {version} (commit {commit}{})", if is_modified { ", modified" } else { "" })
 }
 

@@ -1,6 +1,6 @@
 //! A shared doc section for the methods that do not scale to many concurrent calls.
 //!
-//! `zk-simulator/tests/bursts` lists which methods scale linearly, and which do not.
+//! `tests/zk-simulator/tests/bursts` lists which methods scale linearly, and which do not.
 
 /// Expands to a section that states how many calls of a method may run at once. The argument
 /// selects the reason for the limit, as in `#[doc = burst_docs!(holds_node)]`. The last rule adds
