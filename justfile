@@ -25,7 +25,7 @@ doc:
 
 # Simulated runs: `just simulate locks 0..1000`
 simulate workload seeds="0..1000":
-    cargo run --release -p zk-testing --features simulator --example simulate -- --workload {{workload}} --seeds {{seeds}}
+    cargo run --release -p zk-simulator --features simulator --example simulate -- --workload {{workload}} --seeds {{seeds}}
 
 # Clients on real servers under faults: `just chaos 10`, in minutes
 chaos minutes="2":

@@ -25,7 +25,6 @@
 //! in a millisecond, needs no Java, and injects faults on demand.
 //!
 //! The guide in the documentation of `zk-tokio` has a chapter on testing a program with these tools.
-//! The feature `simulator` adds `sim`, which tests the client itself, and is not part of the API.
 //!
 //! # Features
 //!
@@ -50,11 +49,8 @@ pub mod tokio;
 pub use authority::{Authority, Identity};
 #[doc(inline)]
 pub use test_server::TestServer;
-#[cfg(feature = "simulator")]
 #[doc(inline)]
-pub use zk_simulator::sim;
-#[doc(inline)]
-pub use zk_simulator::{Rng, Server, server};
+pub use zk_testing_server::{Rng, Server, server};
 
 /// The README of the crate. Its code must compile too.
 #[cfg(doctest)]

@@ -1,15 +1,10 @@
-//! The part of `zk-testing` that does no IO. Use it through `zk_testing`, which re-exports it.
-//!
-//! It is a separate crate because it is CPU-bound: test builds optimize it, and leave the rest of
-//! `zk-testing` unoptimized for faster compilation.
+//! The simulator that tests this project's client. Begin with `sim`.
 
-#[cfg_attr(not(feature = "simulator"), allow(dead_code, reason = "only workloads call `rare_size`"))]
-mod rng;
-#[cfg_attr(not(feature = "simulator"), allow(dead_code, unused_imports, reason = "only the simulator replicates"))]
-pub mod server;
 #[cfg(feature = "simulator")]
 pub mod sim;
+#[cfg(all(test, feature = "simulator"))]
+#[allow(dead_code, reason = "the server's own tests use the rest")]
+#[path = "../../../zk-testing/server/src/server/test_frames.rs"]
+mod test_frames;
 
-pub use rng::Rng;
-#[doc(inline)]
-pub use server::Server;
+pub use zk_testing_server::{Rng, Server, server};

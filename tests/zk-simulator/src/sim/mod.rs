@@ -1,7 +1,5 @@
 //! A deterministic simulation of clients, servers and the network between them, in virtual time.
 //!
-//! It tests this project's client, and is not part of the API: any release may change it.
-//!
 //! One number, the seed, determines everything in a simulated run: how many servers it has, what
 //! the clients do, how long each byte takes, which connection breaks in the middle of which frame,
 //! which process has a fast clock, when the leader changes. There are no threads and there is no
@@ -56,13 +54,12 @@
 //!
 //! This workload stores a count as the length of a node's data. Each write adds one byte and
 //! increments the node's version, so the two must stay equal. `Phase::Faults` is the period in
-//! which faults happen. Programs import this module through `zk_testing`.
+//! which faults happen.
 //!
 //! ```
-//! # use zk_simulator as zk_testing;
 //! use zk_proto::client::Client;
-//! use zk_testing::Rng;
-//! use zk_testing::sim::{self, Application, Config, Oracle, Phase, Process, Violation, Workload};
+//! use zk_simulator::Rng;
+//! use zk_simulator::sim::{self, Application, Config, Oracle, Phase, Process, Violation, Workload};
 //!
 //! /// All clients increment a counter with conditional writes. No increment may be lost.
 //! struct Counting;

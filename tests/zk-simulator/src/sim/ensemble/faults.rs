@@ -3,7 +3,7 @@
 
 use bytes::BytesMut;
 use zk_proto::{
-    Instant, SessionId,
+    Instant,
     code::OpCode,
     wire::{Encoder, Jute},
 };
@@ -79,9 +79,8 @@ impl Ensemble {
         self.advance(now);
         let mut body = BytesMut::new();
         Encoder::new(&mut body).put(request);
-        let no_session = SessionId(0);
         // Only a malformed request is an `Err`. A refused write is committed as a failed one.
-        if let Ok(txn) = self.committed.txn_for_write(no_session, &[], op, body.freeze()) {
+        if let Ok(txn) = self.committed.txn_for_operator(op, body.freeze()) {
             self.commit(txn, None);
             self.deliver_due_messages();
         }

@@ -322,14 +322,13 @@ fn draw_capacity(is_load_test: bool, seed: u64) -> Option<Capacity> {
 }
 
 fn draw_ensemble(servers: usize, rng: &mut Rng) -> EnsembleOptions {
+    let mut server = server::Options::default();
+    server.version = if rng.once_in(4) { Version::V3_8 } else { Version::V3_9 };
+    server.container_max_never_used = rng.once_in(2).then_some(Duration::from_secs(5));
+    server.enforce_quota = true;
     EnsembleOptions {
         servers,
-        server: server::Options {
-            version: if rng.once_in(4) { Version::V3_8 } else { Version::V3_9 },
-            container_max_never_used: rng.once_in(2).then_some(Duration::from_secs(5)),
-            enforce_quota: true,
-            ..server::Options::default()
-        },
+        server,
         lag: rng.millis(1, 20),
         has_lagging_leader: false,
         // A follower that has lost its leader still answers pings for this long, so its clients

@@ -17,8 +17,8 @@ use zk_proto::{
 };
 
 use super::{AUTH_XID, Recorder, SET_WATCHES_XID, WireChecker};
-use crate::server::testing::frame;
 use crate::sim::{oracle::Oracle, report::Violation};
+use crate::test_frames::frame;
 
 const CLIENT_PROCESS: u32 = 1;
 const NO_SESSION: SessionId = SessionId(0);

@@ -9,11 +9,9 @@ use zk_proto::{
 
 use super::{Harness, MAX_SERVER_LATENCY, set};
 use crate::{
-    server::{
-        ReadOnly,
-        testing::{NO_BODY, connect_request, create, text},
-    },
+    server::ReadOnly,
     sim::ensemble::EnsembleOptions,
+    test_frames::{NO_BODY, connect_request, create, text},
 };
 
 /// Long enough for an election, and for all servers to join.

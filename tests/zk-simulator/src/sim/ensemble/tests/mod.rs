@@ -20,8 +20,8 @@ use zk_proto::{
 };
 
 use crate::{
-    server::testing::{Frame, connect_request, create, frame, text},
     sim::ensemble::{Endpoint, Ensemble, EnsembleOptions},
+    test_frames::{Frame, connect_request, create, frame, text},
 };
 
 /// The longest latency between servers in these tests.

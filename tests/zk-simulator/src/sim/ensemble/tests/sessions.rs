@@ -9,7 +9,7 @@ use zk_proto::{
 };
 
 use super::{Harness, MAX_SERVER_LATENCY};
-use crate::server::testing::{NO_BODY, connect_request, create};
+use crate::test_frames::{NO_BODY, connect_request, create};
 
 /// To resume a session, a follower asks the leader whether the session is alive. If the answer
 /// overtook the transaction that creates the session, the follower would not know the session yet.

@@ -14,13 +14,14 @@ use crate::server::tree::node::Owner;
 const INT_BYTES: usize = 4;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Txn {
-    pub(crate) zxid: Zxid,
+#[doc(hidden)]
+pub struct Txn {
+    pub zxid: Zxid,
     /// The wall-clock time of the server that created it, which becomes `ctime` and `mtime`.
-    pub(crate) wall_ms: i64,
+    pub wall_ms: i64,
     /// The session that requested it, or that it creates or ends. Zero for the server's own
     /// transactions.
-    pub(crate) session: SessionId,
+    pub session: SessionId,
     pub(crate) action: Action,
 }
 
@@ -46,7 +47,8 @@ pub(crate) enum Action {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+#[doc(hidden)]
+pub enum Effect {
     /// It created its session.
     Began { timeout_ms: i32 },
     /// It ended its session, by request or expiry. The effects after this one name the deleted
@@ -87,7 +89,8 @@ impl Txn {
     }
 
     /// Returns its effects on sessions and nodes, in order. A refused write has none.
-    pub(crate) fn effects(&self) -> Vec<Effect> {
+    #[doc(hidden)]
+    pub fn effects(&self) -> Vec<Effect> {
         match &self.action {
             Action::CreateSession { timeout_ms } => vec![Effect::Began { timeout_ms: *timeout_ms }],
             Action::CloseSession { ephemerals } => {

@@ -66,7 +66,8 @@ struct Handshake {
 
 /// The role of a server in its ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServerRole {
+#[doc(hidden)]
+pub enum ServerRole {
     /// It follows the leader, or leads.
     Member,
     /// It has no leader, and serves no clients.
@@ -78,7 +79,8 @@ pub(crate) enum ServerRole {
 /// # For the ensemble
 impl Server {
     /// Creates a server that will follow a leader. It serves no clients yet.
-    pub(crate) fn replica(options: Options, seed: u64) -> Self {
+    #[doc(hidden)]
+    pub fn replica(options: Options, seed: u64) -> Self {
         let mut server = Self::new(options, seed);
         server.replica = Some(Box::new(Replica { refuses_clients: true, ..Replica::default() }));
         server
@@ -86,7 +88,8 @@ impl Server {
 
     /// Joins or leaves the ensemble. All connections are dropped, and pending requests to the
     /// leader are forgotten.
-    pub(crate) fn set_role(&mut self, role: ServerRole, now: Instant) {
+    #[doc(hidden)]
+    pub fn set_role(&mut self, role: ServerRole, now: Instant) {
         self.advance_clock(now);
         self.cut_all();
         self.sessions.forget_local();
@@ -103,7 +106,8 @@ impl Server {
     }
 
     /// A single server counts as a member.
-    pub(crate) fn role(&self) -> ServerRole {
+    #[doc(hidden)]
+    pub fn role(&self) -> ServerRole {
         match self.read_only {
             Some(read_only) => ServerRole::ReadOnly(read_only),
             None if self.refuses_clients() => ServerRole::NotServing,
@@ -112,21 +116,25 @@ impl Server {
     }
 
     /// Takes the requests to the leader, in order.
-    pub(crate) fn take_requests_to_forward(&mut self) -> Vec<ForwardedRequest> {
+    #[doc(hidden)]
+    pub fn take_requests_to_forward(&mut self) -> Vec<ForwardedRequest> {
         self.replica.as_mut().map(|replica| mem::take(&mut replica.requests_to_forward)).unwrap_or_default()
     }
 
-    pub(crate) fn has_active_sessions(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_active_sessions(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| !replica.active_sessions.is_empty())
     }
 
     /// Takes the sessions that were active since the last call, with their timeouts.
-    pub(crate) fn take_active_sessions(&mut self) -> BTreeMap<SessionId, i32> {
+    #[doc(hidden)]
+    pub fn take_active_sessions(&mut self) -> BTreeMap<SessionId, i32> {
         self.replica.as_mut().map(|replica| mem::take(&mut replica.active_sessions)).unwrap_or_default()
     }
 
     /// Applies the next transaction, and answers the connection that requested it.
-    pub(crate) fn commit(&mut self, txn: &Txn, requester: Option<ConnectionId>, now: Instant) {
+    #[doc(hidden)]
+    pub fn commit(&mut self, txn: &Txn, requester: Option<ConnectionId>, now: Instant) {
         self.advance_clock(now);
         let requester = requester.and_then(|connection| self.connections.slot(connection));
         // Drop the connection of an ended session, unless it sent the close and needs the reply.
@@ -150,7 +158,8 @@ impl Server {
     }
 
     /// Handles an answer of the leader without a transaction.
-    pub(crate) fn handle_leader_reply(&mut self, connection: ConnectionId, reply: LeaderReply, now: Instant) {
+    #[doc(hidden)]
+    pub fn handle_leader_reply(&mut self, connection: ConnectionId, reply: LeaderReply, now: Instant) {
         self.advance_clock(now);
         let Some(slot) = self.connections.slot(connection) else { return };
         match self.take_awaiting_leader(slot) {
@@ -181,7 +190,8 @@ impl Server {
         self.replica.as_ref().is_some_and(|replica| replica.refuses_clients)
     }
 
-    pub(crate) fn has_requests_to_forward(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_requests_to_forward(&self) -> bool {
         self.replica.as_ref().is_some_and(|replica| !replica.requests_to_forward.is_empty())
     }
 

@@ -10,11 +10,11 @@ use zk_proto::{
     Limits,
     client::{Builder, Client},
 };
-use zk_testing::size::sized;
-use zk_testing::{
+use zk_simulator::{
     Rng,
     sim::{self, Application, Config, Coverage, Fault, Faults, Mixed, Process, Refusal, Workload},
 };
+use zk_testing::size::sized;
 
 /// Runs each seed, and panics if a run fails any of the simulator's checks. Returns the total
 /// coverage.

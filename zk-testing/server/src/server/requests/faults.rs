@@ -126,7 +126,8 @@ impl Server {
     }
 
     /// Makes a server of an ensemble throttle `percent` % of its requests at random, up to `until`.
-    pub(crate) fn overload(&mut self, percent: usize, until: Instant, rng: Rng) {
+    #[doc(hidden)]
+    pub fn overload(&mut self, percent: usize, until: Instant, rng: Rng) {
         self.faults.overload = Some(Overload { percent, until, rng });
     }
 }

@@ -26,6 +26,12 @@ use crate::server::{Server, connections::identities::Identity, options::Version}
 const MALFORMED: Action = Action::Failure(ErrorCode::MarshallingError);
 
 impl Server {
+    /// Like `txn_for_write`, for a write without a session or an identity.
+    #[doc(hidden)]
+    pub fn txn_for_operator(&self, op: OpCode, body: Bytes) -> Result<Txn, ErrorCode> {
+        self.txn_for_write(SessionId(0), &[], op, body)
+    }
+
     /// Validates a session's write, and returns its transaction.
     ///
     /// # Errors

@@ -128,8 +128,8 @@ impl Server {
     }
 
     /// Returns the peak total size, in bytes, of any one session's ephemeral paths.
-    #[cfg(feature = "simulator")]
-    pub(crate) fn peak_ephemeral_bytes(&self) -> usize {
+    #[doc(hidden)]
+    pub fn peak_ephemeral_bytes(&self) -> usize {
         self.statistics.peak_ephemeral_bytes
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use zk_testing::sim::{Fault, Locks};
+use zk_simulator::sim::{Fault, Locks};
 
 use crate::args::{Args, HELP, flags_for};
 use crate::runner::run_in_parallel;

@@ -19,15 +19,17 @@ use super::{
 
 /// A request that only the leader can decide.
 #[derive(Debug)]
-pub(crate) struct ForwardedRequest {
+#[doc(hidden)]
+pub struct ForwardedRequest {
     /// The connection that waits for the answer.
-    pub(crate) connection: ConnectionId,
-    pub(crate) session: SessionId,
-    pub(crate) request: Request,
+    pub connection: ConnectionId,
+    pub session: SessionId,
+    pub request: Request,
 }
 
 #[derive(Debug)]
-pub(crate) enum Request {
+#[doc(hidden)]
+pub enum Request {
     CreateSession {
         timeout_ms: i32,
     },
@@ -42,7 +44,8 @@ pub(crate) enum Request {
 
 /// A write, with the identities of the client.
 #[derive(Debug)]
-pub(crate) struct Write {
+#[doc(hidden)]
+pub struct Write {
     pub(super) identities: Vec<Identity>,
     pub(super) op: OpCode,
     pub(super) body: Bytes,
@@ -50,7 +53,8 @@ pub(crate) struct Write {
 
 /// An answer without a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LeaderReply {
+#[doc(hidden)]
+pub enum LeaderReply {
     SessionAlive,
     SessionUnknown,
     /// The follower has all transactions that were committed before the request.
@@ -61,7 +65,8 @@ pub(crate) enum LeaderReply {
 
 impl Server {
     /// Resumes a session with its full timeout. Returns `false` if there is no such session.
-    pub(crate) fn resume_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) -> bool {
+    #[doc(hidden)]
+    pub fn resume_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) -> bool {
         self.advance_clock(now);
         let Some(session) = self.sessions.get_mut(id) else { return false };
         session.timeout_ms = timeout_ms;
@@ -70,17 +75,20 @@ impl Server {
     }
 
     /// Extends a session that a follower has reported as active.
-    pub(crate) fn touch_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) {
+    #[doc(hidden)]
+    pub fn touch_session(&mut self, id: SessionId, timeout_ms: i32, now: Instant) {
         self.advance_clock(now);
         self.extend_session(id, timeout_ms);
     }
 
-    pub(crate) fn propose_create_session(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> Txn {
+    #[doc(hidden)]
+    pub fn propose_create_session(&mut self, session: SessionId, timeout_ms: i32, now: Instant) -> Txn {
         self.advance_clock(now);
         self.create_session_txn(session, timeout_ms)
     }
 
-    pub(crate) fn propose_close_session(&mut self, session: SessionId, now: Instant) -> Option<Txn> {
+    #[doc(hidden)]
+    pub fn propose_close_session(&mut self, session: SessionId, now: Instant) -> Option<Txn> {
         self.advance_clock(now);
         self.close_session_txn(session)
     }
@@ -93,7 +101,8 @@ impl Server {
     /// # Errors
     ///
     /// When the request is malformed, and the imitated version refuses it without a transaction.
-    pub(crate) fn propose_write(
+    #[doc(hidden)]
+    pub fn propose_write(
         &mut self,
         session: SessionId,
         write: Write,
@@ -112,7 +121,8 @@ impl Server {
     }
 
     /// Returns the transaction that ends an expired session.
-    pub(crate) fn propose_expiry(&mut self, now: Instant) -> Option<Txn> {
+    #[doc(hidden)]
+    pub fn propose_expiry(&mut self, now: Instant) -> Option<Txn> {
         self.advance_clock(now);
         let session = self.sessions.first_expired(self.now_ms())?;
         self.close_session_txn(session)
@@ -120,18 +130,21 @@ impl Server {
 
     /// Runs the periodic check for expired containers and TTL nodes, if it is due. Returns the
     /// nodes to delete.
-    pub(crate) fn nodes_to_reap(&mut self, now: Instant) -> Vec<Arc<str>> {
+    #[doc(hidden)]
+    pub fn nodes_to_reap(&mut self, now: Instant) -> Vec<Arc<str>> {
         self.advance_clock(now);
         self.take_overdue_nodes()
     }
 
     /// Returns the transaction that deletes one of the `nodes_to_reap`.
-    pub(crate) fn propose_reaping(&mut self, path: &Arc<str>) -> Txn {
+    #[doc(hidden)]
+    pub fn propose_reaping(&mut self, path: &Arc<str>) -> Txn {
         self.reaping_txn(path)
     }
 
     /// Applies a transaction that was just decided here.
-    pub(crate) fn commit_as_leader(&mut self, txn: &Txn) {
+    #[doc(hidden)]
+    pub fn commit_as_leader(&mut self, txn: &Txn) {
         let session = txn.session;
         // The client's own server replies, when it applies the transaction in turn.
         _ = self.apply_txn(txn.clone());
@@ -141,12 +154,14 @@ impl Server {
         }
     }
 
-    pub(crate) fn has_session(&self, session: SessionId) -> bool {
+    #[doc(hidden)]
+    pub fn has_session(&self, session: SessionId) -> bool {
         self.sessions.get(session).is_some()
     }
 
     /// Sets the last zxid to the one that other servers have reached.
-    pub(crate) fn set_zxid(&mut self, zxid: Zxid) {
+    #[doc(hidden)]
+    pub fn set_zxid(&mut self, zxid: Zxid) {
         self.zxid = zxid;
     }
 }

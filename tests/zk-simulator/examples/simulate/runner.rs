@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zk_testing::sim::{self, Coverage, Failure, Workload};
+use zk_simulator::sim::{self, Coverage, Failure, Workload};
 
 use crate::args::Args;
 

@@ -4,7 +4,7 @@ use std::ops::{Range, RangeInclusive};
 use std::str::FromStr;
 use std::time::Duration;
 
-use zk_testing::sim::{self, Config, Fault, Faults, Refusal};
+use zk_simulator::sim::{self, Config, Fault, Faults, Refusal};
 
 /// The text of `--help`.
 pub(crate) const HELP: &str = "\

@@ -12,7 +12,7 @@ use zk_proto::{
     client::{Builder, Client},
     sasl::{Factory, Mechanism, SaslFailure, Step},
 };
-use zk_testing::{
+use zk_simulator::{
     Rng,
     sim::{self, Application, Config, Fault, Faults, Mixed, Process, Workload},
 };

@@ -12,7 +12,7 @@
 //! # Running the state machine
 //!
 //! ```
-//! # use zk_simulator as zk_testing;
+//! # use zk_testing_server as zk_testing;
 //! use bytes::{Buf, BytesMut};
 //! use zk_proto::{Instant, record::{ConnectRequest, ConnectResponse}, wire::{Decoder, Encoder}};
 //! use zk_testing::server::{Options, Server};
@@ -78,7 +78,9 @@ mod sessions;
 mod shuffle;
 mod statistics;
 #[cfg(test)]
-pub(crate) mod testing;
+mod test_frames;
+#[cfg(test)]
+mod testing;
 mod tree;
 mod watches;
 mod writes;
@@ -91,13 +93,19 @@ use zk_proto::{Instant, SessionId, Zxid};
 
 pub use connections::ConnectionId;
 pub use inspect::{NodeInfo, SessionInfo, WatchInfo, WatchList};
-pub(crate) use leader::{ForwardedRequest, LeaderReply, Request};
 pub use options::{Options, Order, ReadOnly, Version};
 pub use peaks::Peaks;
-pub(crate) use replica::ServerRole;
 pub use requests::{Users, is_quorum_sync};
 pub use watches::WatchMode;
-pub(crate) use writes::txn::{Effect, Txn};
+
+// The simulator builds its ensembles with these types, and with the hidden methods of `Server`. They
+// are not part of the API.
+#[doc(hidden)]
+pub use self::{
+    leader::{ForwardedRequest, LeaderReply, Request},
+    replica::ServerRole,
+    writes::txn::{Effect, Txn},
+};
 
 use connections::{ConnectionSlot, Connections, Phase, identities::Identity};
 use options::millis;

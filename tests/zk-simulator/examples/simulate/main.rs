@@ -2,7 +2,7 @@
 //! covered, and how often they used each allowed exception.
 //!
 //! ```text
-//! cargo run --release -p zk-testing --features simulator --example simulate -- --seeds 0..10000
+//! cargo run --release -p zk-simulator --features simulator --example simulate -- --seeds 0..10000
 //! ```
 //!
 //! If a run violates an invariant, the program shrinks it: it runs it again with fewer faults and
@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use args::{Args, HELP};
 use runner::{Totals, run_in_parallel};
-use zk_testing::sim::{self, Config, Coverage, Failure, Workload};
+use zk_simulator::sim::{self, Config, Coverage, Failure, Workload};
 
 /// With this many seeds and the default settings, every case that `sim::expected` lists must occur.
 const FULL_COVERAGE_SEEDS: u64 = 2_000;
@@ -111,7 +111,7 @@ fn shrink_and_print(failure: &Failure, config: &Config, workload: &'static dyn W
     failure.trace.iter().for_each(|line| println!("{line}"));
     println!("\n{failure}\n\nTo repeat it:\n");
     println!(
-        "    cargo run --release -p zk-testing --features simulator --example simulate -- --workload {} --seed {} --trace{}",
+        "    cargo run --release -p zk-simulator --features simulator --example simulate -- --workload {} --seed {} --trace{}",
         workload.name(),
         failure.seed,
         args::flags_for(&smaller)

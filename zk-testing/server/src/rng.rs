@@ -33,7 +33,8 @@ impl Rng {
     }
 
     /// Returns a number of bytes to add to a node's data: mostly none, seldom up to 1 MB.
-    pub(crate) fn rare_size(&mut self) -> usize {
+    #[doc(hidden)]
+    pub fn rare_size(&mut self) -> usize {
         match self.below(2_000) {
             0 => 1_000_000,
             1..=10 => self.between(4_000, 100_000),

@@ -7,7 +7,7 @@
 /// So compare [`Server::peaks`](super::Server::peaks) with a budget:
 ///
 /// ```
-/// # use zk_simulator as zk_testing;
+/// # use zk_testing_server as zk_testing;
 /// use zk_testing::server::{Options, Peaks, Server};
 ///
 /// let server = Server::new(Options::default(), 1);
