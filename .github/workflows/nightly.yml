@@ -71,4 +71,4 @@ jobs:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal && rustup default stable
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-      - run: .ci/bare-machine ${{ matrix.system }}
+      - run: .ci/checks/bare-machine ${{ matrix.system }}

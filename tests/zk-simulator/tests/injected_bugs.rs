@@ -124,7 +124,7 @@ fn the_simulator_finds_every_injected_bug() {
     assert!(missed.is_empty(), "bugs not executed or not caught within {SEEDS} seeds: {missed:?}");
 }
 
-/// `.ci/same-runs` compares the digests (hashes) of runs to detect changed behaviour. So a digest
+/// `.ci/checks/same-runs` compares the digests (hashes) of runs to detect changed behaviour. So a digest
 /// must change even if the new behaviour violates no invariant.
 #[test]
 fn a_mistake_changes_the_digest_of_a_run_that_still_passes() {

@@ -1,7 +1,7 @@
 //! Runs the programs of the guide's page of everyday tasks as processes, each through a server
 //! restart and a session expiry. Checks what they print, and what they leave on the server.
 //!
-//! `.ci/examples` builds those programs into the folder of this one, and runs it.
+//! `.ci/checks/examples` builds those programs into the folder of this one, and runs it.
 
 use std::{thread, time::Duration};
 

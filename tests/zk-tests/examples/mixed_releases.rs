@@ -1,4 +1,4 @@
-//! A worker that `.ci/mixed-releases` builds with a released client and with the current one, to
+//! A worker that `.ci/checks/mixed-releases` builds with a released client and with the current one, to
 //! check that both can share a lock or a queue.
 //!
 //! `worker SERVER RECIPE NAME FOLDER` prints `ready`, waits for a line, and then uses the recipe

@@ -1,4 +1,4 @@
-//! An in-memory server that fails after a number of frames. `.ci/examples` runs examples against
+//! An in-memory server that fails after a number of frames. `.ci/checks/examples` runs examples against
 //! it.
 //!
 //! `outage FRAMES silent|down|absent` prints its address, and sends FRAMES frames. Then `silent`

@@ -1,4 +1,4 @@
-//! The Windows side of `.ci/under-wine`, which starts it and observes it from Linux.
+//! The Windows side of `.ci/checks/under-wine`, which starts it and observes it from Linux.
 
 mod loops;
 mod real_server;
@@ -26,7 +26,7 @@ fn main() -> Outcome {
         #[cfg(windows)]
         ["escape", ..] => escape(&arguments[1..]),
         ["work", observer] => work(observer),
-        _ => Err("usage: see .ci/under-wine".into()),
+        _ => Err("usage: see .ci/checks/under-wine".into()),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Checks that one version of the client reads what another has stored. `.ci/mixed-releases` runs a
+//! Checks that one version of the client reads what another has stored. `.ci/checks/mixed-releases` runs a
 //! release's copy of this program beside today's, so the names and the order of the cases must
 //! stay.
 //!

@@ -19,7 +19,7 @@ Usage: chaos [flags]
   --faults-in WHERE   where faults happen: servers, clients, or all (default all); leader only deposes leaders
   --timeout SECONDS   the timeout of sessions, 2 to 60 (default 6)
   --out DIR           where the history and the servers' logs go after a violation (default target/chaos)
-  --injected-bug NAME a bug to enable in the client, if .ci/with-injected-bugs has built it
+  --injected-bug NAME a bug to enable in the client, if .ci/tools/with-injected-bugs has built it
   --help              this text";
 
 /// The settings of a run, as [`HELP`] describes them.
@@ -97,7 +97,7 @@ impl Plan {
             "--out" => self.out = PathBuf::from(value),
             "--injected-bug" if cfg!(zk_broken) => self.injected_bug = Some(value.to_owned()),
             "--injected-bug" => {
-                return Err("the client has no injected bugs: build it by .ci/with-injected-bugs".to_owned());
+                return Err("the client has no injected bugs: build it by .ci/tools/with-injected-bugs".to_owned());
             }
             _ => return Err("there is no such flag".to_owned()),
         }

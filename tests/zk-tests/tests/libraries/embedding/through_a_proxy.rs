@@ -1,4 +1,4 @@
-//! Tests of the example `printing_proxy`. `.ci/examples` checks its output.
+//! Tests of the example `printing_proxy`. `.ci/checks/examples` checks its output.
 
 use std::{
     io::{Read, Write},

@@ -1,6 +1,6 @@
 //! Runs the whole programs of all READMEs.
 //!
-//! `.ci/guide` generates the module `programs`, with a test for each. That test passes the
+//! `.ci/checks/guide` generates the module `programs`, with a test for each. That test passes the
 //! program's `main` to [`run`], and the program connects to [`server`] instead of a fixed address.
 
 #[allow(unreachable_pub, reason = "a README may show the code of a library")]

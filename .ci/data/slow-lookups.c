@@ -1,4 +1,4 @@
-/* A slow resolver, which .ci/examples preloads. Every name is 127.0.0.1. The first lookup takes
+/* A slow resolver, which .ci/checks/examples preloads. Every name is 127.0.0.1. The first lookup takes
  * FIRST_LOOKUP_SECONDS, and each later one longer than a session lasts. */
 #define _GNU_SOURCE
 #include <dlfcn.h>

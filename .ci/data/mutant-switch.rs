@@ -1,4 +1,4 @@
-//! Enables the mutant whose number is in `ZK_MUTANT`. `.ci/client-mutants` adds this module to its
+//! Enables the mutant whose number is in `ZK_MUTANT`. `.ci/checks/client-mutants` adds this module to its
 //! copy of the core.
 
 use std::{
