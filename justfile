@@ -47,6 +47,6 @@ test:
 all:
     .ci/run
 
-# All checks that must pass before a release: `just nightly simulator fuzz` runs two of the stages
+# All checks that must pass before a release: `just nightly simulator fuzz` runs two stages, `just nightly servers` a group
 nightly *stages:
     .ci/nightly {{stages}}
