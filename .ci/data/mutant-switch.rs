@@ -1,5 +1,5 @@
-//! Enables the mutant whose number is in `ZK_MUTANT`. `.ci/checks/client-mutants` adds this module to its
-//! copy of the core.
+//! Enables the mutant whose number is in `ZK_MUTANT`. `.ci/checks/client-mutants` adds this module
+//! to its copy of the core.
 
 use std::{
     io::Write,

@@ -1,5 +1,5 @@
-//! Checks that the simulator finds each injected bug in `tests/zk-tests/injected-bugs`, with the same
-//! workloads that check the client in CI. `.ci/nightly injected-bugs` builds and runs this.
+//! Checks that the simulator finds each injected bug in `tests/zk-tests/injected-bugs`, with the
+//! same workloads that check the client in CI. `.ci/nightly injected-bugs` builds and runs this.
 //!
 //! A build with `--cfg zk_broken` contains the bugs, and `injected_bugs::set` switches one on by name.
 //! That switch is thread-local, so each thread can search for a different bug.
@@ -124,8 +124,8 @@ fn the_simulator_finds_every_injected_bug() {
     assert!(missed.is_empty(), "bugs not executed or not caught within {SEEDS} seeds: {missed:?}");
 }
 
-/// `.ci/checks/same-runs` compares the digests (hashes) of runs to detect changed behaviour. So a digest
-/// must change even if the new behaviour violates no invariant.
+/// `.ci/checks/same-runs` compares the digests (hashes) of runs to detect changed behaviour. So a
+/// digest must change even if the new behaviour violates no invariant.
 #[test]
 fn a_mistake_changes_the_digest_of_a_run_that_still_passes() {
     let locks = workload("locks").expect("there is such a workload");

@@ -1,5 +1,6 @@
 //! `job_loop SERVERS` takes the jobs of the test `counted_jobs` in a loop, until its input ends.
-//! `.ci/checks/mixed-releases --job-loop` builds it with the last release, so it uses only that one's API.
+//! `.ci/checks/mixed-releases --job-loop` builds it with the last release, so it uses only that
+//! one's API.
 
 use std::{env, error::Error, io, thread, time::Duration};
 

@@ -1,5 +1,5 @@
-//! A worker that `.ci/checks/mixed-releases` builds with a released client and with the current one, to
-//! check that both can share a lock or a queue.
+//! A worker that `.ci/checks/mixed-releases` builds with a released client and with the current
+//! one, to check that both can share a lock or a queue.
 //!
 //! `worker SERVER RECIPE NAME FOLDER` prints `ready`, waits for a line, and then uses the recipe
 //! (`lock`, `queue` or `work`) in several sessions. It prints a line for each lock that it held and

@@ -1,5 +1,5 @@
-//! An in-memory server that fails after a number of frames. `.ci/checks/examples` runs examples against
-//! it.
+//! An in-memory server that fails after a number of frames. `.ci/checks/examples` runs examples
+//! against it.
 //!
 //! `outage FRAMES silent|down|absent` prints its address, and sends FRAMES frames. Then `silent`
 //! stops answering, and `down` closes the connection and the port. `absent` refuses connections

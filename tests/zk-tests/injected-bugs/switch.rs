@@ -1,5 +1,5 @@
-//! Switches for the bugs that `.ci/tools/with-injected-bugs` injects into a copy of the client, to check
-//! that tests detect them.
+//! Switches for the bugs that `.ci/tools/with-injected-bugs` injects into a copy of the client, to
+//! check that tests detect them.
 
 // This file is compiled into the client, which is `no_std`.
 extern crate std;
@@ -7,8 +7,8 @@ extern crate std;
 use core::cell::Cell;
 use std::sync::OnceLock;
 
-/// Pairs of a workload and the names of the bugs that it must detect. `.ci/tools/with-injected-bugs` fills
-/// in the list in its copy of this file.
+/// Pairs of a workload and the names of the bugs that it must detect.
+/// `.ci/tools/with-injected-bugs` fills in the list in its copy of this file.
 pub const BUGS: &[(&str, &[&str])] = &[];
 
 std::thread_local! {

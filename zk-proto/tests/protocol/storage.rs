@@ -1,5 +1,6 @@
 //! Decodes transaction logs and snapshots that real servers wrote (`tests/data/storage`), both
-//! intact and damaged. `tests/zk-tests/tests/libraries/storage.rs` tests the files of running servers.
+//! intact and damaged. `tests/zk-tests/tests/libraries/storage.rs` tests the files of running
+//! servers.
 //!
 //! The 3.4 and 3.9 servers got the same requests:
 //!

@@ -43,7 +43,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the digest (hash) of each run, in seed order. `.ci/checks/same-runs` compares these lines.
+/// Prints the digest (hash) of each run, in seed order. `.ci/checks/same-runs` compares these
+/// lines.
 fn print_digests(args: &Args) -> ExitCode {
     let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
     let mut exit_code = ExitCode::SUCCESS;

@@ -1,5 +1,6 @@
-//! Checks that the cost tables catch each injected bug of `tests/zk-tests/injected-bugs/costs.diff`: with
-//! the bug enabled, some row must exceed its stored costs.
+//! Checks that the cost tables catch each injected bug of
+//! `tests/zk-tests/injected-bugs/costs.diff`: with the bug enabled, some row must exceed its stored
+//! costs.
 
 use zk_proto::injected_bugs::{self, BUGS};
 

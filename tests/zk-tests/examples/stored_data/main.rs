@@ -1,6 +1,6 @@
-//! Checks that one version of the client reads what another has stored. `.ci/checks/mixed-releases` runs a
-//! release's copy of this program beside today's, so the names and the order of the cases must
-//! stay.
+//! Checks that one version of the client reads what another has stored. `.ci/checks/mixed-releases`
+//! runs a release's copy of this program beside today's, so the names and the order of the cases
+//! must stay.
 //!
 //! `stored_data SERVER writer` and `stored_data SERVER reader` run at the same time, each with the
 //! other's output as its input. They go through the same [cases](Process::case) in step. The reader

@@ -57,8 +57,8 @@ type Outcome<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>
 /// Use it if only one writer changes the node, or if the data is unique to the writer. Never use it
 /// to pick a winner or to release a lock. If clients contend for the node, use
 /// [`update`](crate::recipes::update()), an [`AtomicNumber`](crate::recipes::AtomicNumber) or a
-/// [`Lock`](crate::recipes::Lock). An expected version implies other writers, so a call with one fails with
-/// [`ErrorKind::Invalid`] before it is sent.
+/// [`Lock`](crate::recipes::Lock). An expected version implies other writers, so a call with one
+/// fails with [`ErrorKind::Invalid`] before it is sent.
 ///
 /// ```
 /// # use zk_proto::client::{Client, Error};

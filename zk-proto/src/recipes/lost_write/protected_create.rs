@@ -101,7 +101,8 @@ impl<'a> Call<'a, Create2<'a>, Created> {
     ///
     /// **The prefix changes the node's name, so the call never fails with `NodeExists`.** If
     /// several clients claim `/worker-0` in this way, all of them succeed. To pick one winner, add
-    /// [`sequential`](Self::sequential) and compare the numbers, or use a [`Lock`](crate::recipes::Lock).
+    /// [`sequential`](Self::sequential) and compare the numbers, or use a
+    /// [`Lock`](crate::recipes::Lock).
     ///
     #[doc = burst_docs!(holds_node)]
     #[doc(alias = "withProtection")]

@@ -133,9 +133,9 @@ impl Removable for NodeToDelete {
 /// still there: it belongs to `session`, and has the creation zxid `created`.
 ///
 /// There is a wait only if a stalled server may still deliver an earlier write
-/// [late](crate::recipes::lost_write). As long as this node occupies the path, a late delete can hit only
-/// this node. Deleting it earlier would free the path, and the late delete could then hit the next
-/// node there, such as another client's lock.
+/// [late](crate::recipes::lost_write). As long as this node occupies the path, a late delete can
+/// hit only this node. Deleting it earlier would free the path, and the late delete could then hit
+/// the next node there, such as another client's lock.
 pub(crate) fn wait_until_deletable<'a>(
     client: &'a Client,
     session: SessionId,

@@ -1,7 +1,7 @@
 //! The guard of a node that a recipe has created for itself, such as a lock's node or a claim.
 //!
-//! [`protected`](crate::recipes::lost_write::protected) creates most such nodes. Recipes that create theirs in a
-//! transaction make the guard with [`OwnNode::before_create`].
+//! [`protected`](crate::recipes::lost_write::protected) creates most such nodes. Recipes that
+//! create theirs in a transaction make the guard with [`OwnNode::before_create`].
 
 use std::sync::{Arc, Weak};
 

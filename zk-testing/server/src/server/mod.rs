@@ -98,8 +98,8 @@ pub use peaks::Peaks;
 pub use requests::{Users, is_quorum_sync};
 pub use watches::WatchMode;
 
-// The simulator builds its ensembles with these types, and with the hidden methods of `Server`. They
-// are not part of the API.
+// The simulator builds its ensembles with these types, and with the hidden methods of `Server`.
+// They are not part of the API.
 #[doc(hidden)]
 pub use self::{
     leader::{ForwardedRequest, LeaderReply, Request},

@@ -2,9 +2,9 @@
 //!
 //! For example, two consumers divide `p0` to `p3`. Each registers an ephemeral node, and computes
 //! from the member list which two partitions it should have: its *share*. It then acquires a
-//! [lock](crate::recipes::Lock) for each of them. When a third consumer joins, the members may briefly
-//! disagree about the shares. That is safe: the newcomer cannot start on a partition until the old
-//! owner has released its lock.
+//! [lock](crate::recipes::Lock) for each of them. When a third consumer joins, the members may
+//! briefly disagree about the shares. That is safe: the newcomer cannot start on a partition until
+//! the old owner has released its lock.
 //!
 //! [`division`] computes the shares. In each member, the background task `update_share` watches the
 //! member list, and one `acquire_partition` task for each partition acquires its lock. The tasks
@@ -90,8 +90,9 @@ const MAX_SETTLE_TIMES: u32 = 3;
 ///
 /// # What it guarantees
 ///
-/// Each partition is protected by a [lock](crate::recipes::Lock), so it has one owner at a time, within the
-/// guarantees of that lock. The owner can use [transactions](crate::recipes::LockGuard::transaction),
+/// Each partition is protected by a [lock](crate::recipes::Lock), so it has one owner at a time,
+/// within the guarantees of that lock. The owner can use
+/// [transactions](crate::recipes::LockGuard::transaction),
 /// [fencing tokens](crate::recipes::LockGuard::fencing_token) and the lock's
 /// [status](crate::recipes::LockGuard::changed).
 ///
@@ -111,8 +112,8 @@ const MAX_SETTLE_TIMES: u32 = 3;
 ///
 /// * **a member joins or leaves**: members recompute the shares once the membership has been stable
 ///   for the [settle time](Self::settle); until then, shares can grow, but do not shrink
-/// * **connection lost**: partitions are [in doubt](crate::recipes::LockStatus::InDoubt), and kept if the
-///   session survives
+/// * **connection lost**: partitions are [in doubt](crate::recipes::LockStatus::InDoubt), and kept
+///   if the session survives
 /// * **session expired**: partitions are [lost](PartitionEnd::Lost); the member joins again, and
 ///   gets its share once it has released the lost partitions
 /// * **a [`Partition`] is dropped**: it is released in the background
@@ -132,8 +133,9 @@ const MAX_SETTLE_TIMES: u32 = 3;
 ///   takes each partition that the others release, and keeps it
 /// * **the server [refuses](crate::recipes#when-the-server-refuses)**: [`Share::next`] fails,
 ///   [`ShareState::refusal`] shows it, and the member retries
-/// * **the sequence counter of a lock's path is exhausted**: as with other [locks](crate::recipes::Lock),
-///   contenders are ordered by creation, or refused on ClickHouse Keeper
+/// * **the sequence counter of a lock's path is exhausted**: as with other
+///   [locks](crate::recipes::Lock), contenders are ordered by creation, or refused on ClickHouse
+///   Keeper
 ///
 /// # Layout
 ///
