@@ -260,7 +260,7 @@ impl LateWriteTracker {
 ///
 /// If a `create /a` may land late, a task looks for `/a` periodically, to delete it. No caller
 /// waits for the task, so it can continue until the landing deadline.
-/// [`late_nodes`](super::lost_write::late_nodes) supplies the checks.
+/// [`late_nodes`] supplies the checks.
 impl LateWriteTracker {
     /// Runs a check every [`CHECK_INTERVAL`] while the write can land, and once more afterwards.
     /// Stops early if `session` ends or the client closes.
