@@ -148,16 +148,16 @@ enum Withdrawal {
 
 /// The queues of one client.
 #[derive(Default)]
-struct AdditionQueues(Mutex<State>);
+struct AdditionQueues(Mutex<AdditionQueuesState>);
 
 impl AdditionQueues {
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, AdditionQueuesState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[derive(Default)]
-struct State {
+struct AdditionQueuesState {
     /// Keyed by the number's path on the server. A queue is here as long as its writer runs.
     by_path: BTreeMap<Arc<str>, AdditionQueue>,
     /// The id of the next addition, in any queue.
@@ -300,7 +300,7 @@ struct Batch {
 impl Batch {
     /// Records each addition's result, and marks the additions as possibly applied.
     /// Returns the write that adds them to the node `found`. A missing node (`None`) is zero.
-    fn prepare_attempt(&mut self, state: &mut State, path: &str, found: Option<&Found>) -> Change {
+    fn prepare_attempt(&mut self, state: &mut AdditionQueuesState, path: &str, found: Option<&Found>) -> Change {
         let Some(queue) = state.by_path.get_mut(path) else { return Change::None };
         let AtomicNumber { update, layout } = &queue.number;
         let accepts_new_additions = !self.has_attempted || !update.has_attempt_limit();

@@ -180,7 +180,7 @@ impl Commit<'_> {
     /// Fails if a write would set the data of a node that is more open than the write's ACL.
     async fn refuse_open_nodes(&self) -> Result<(), Error> {
         let checks = self.nodes.iter().filter_map(|(path, node)| match (&node.read, &node.intent, &node.acl) {
-            (Some(State::Present(..)), Intent::Write(_), Some(acl)) => {
+            (Some(ReadState::Present(..)), Intent::Write(_), Some(acl)) => {
                 Some(refuse_if_more_open(&self.client, path, Some(acl)))
             }
             _ => None,
@@ -195,7 +195,7 @@ impl Commit<'_> {
             let (OpResult::DataSet(written), Some((path, node))) = (result, self.nodes.get_key_value(op.path())) else {
                 return false;
             };
-            let is_other_node = matches!(node.read, Some(State::Present(_, read)) if read.czxid != written.czxid);
+            let is_other_node = matches!(node.read, Some(ReadState::Present(_, read)) if read.czxid != written.czxid);
             is_other_node && unread.binary_search(path).is_err()
         })
     }
@@ -203,7 +203,7 @@ impl Commit<'_> {
     /// `unread` is sorted, and lists the nodes that the function has changed without reading them.
     fn nodes_to_witness(&self, unread: &[String]) -> Vec<(&String, &Stat)> {
         let deletes = self.nodes.iter().filter_map(|(path, node)| match (&node.read, &node.intent) {
-            (Some(State::Present(_, stat)), Intent::Delete) => Some((path, stat)),
+            (Some(ReadState::Present(_, stat)), Intent::Delete) => Some((path, stat)),
             _ => None,
         });
         // An unread node needs a witness only to remove those of other clients.
@@ -264,7 +264,7 @@ impl Commit<'_> {
         let mut prior_states = Vec::new();
         for (path, node) in &self.nodes {
             match (&node.read, &node.intent) {
-                (Some(State::Absent), Intent::Write(_)) => {
+                (Some(ReadState::Absent), Intent::Write(_)) => {
                     // A create changes the parent's child list, so an unchanged list proves that it
                     // was not applied. A missing parent has no list to record.
                     let parent = path::parent(path).unwrap_or("/");
@@ -277,15 +277,15 @@ impl Commit<'_> {
                         prior_states.push((&**path, PriorState::Absent(ChildListState::of(&stat))));
                     }
                 }
-                (Some(State::Absent), Intent::ReadOnly | Intent::Delete) => {
+                (Some(ReadState::Absent), Intent::ReadOnly | Intent::Delete) => {
                     if let Some(highest) = self.highest_missing(path).await? {
                         must_stay_absent.insert(highest);
                     }
                 }
-                (Some(State::Present(_, stat)), Intent::Write(_) | Intent::Delete) => {
+                (Some(ReadState::Present(_, stat)), Intent::Write(_) | Intent::Delete) => {
                     prior_states.push((path, PriorState::present(stat)));
                 }
-                (Some(State::Present(..)), Intent::ReadOnly) | (None, _) => {}
+                (Some(ReadState::Present(..)), Intent::ReadOnly) | (None, _) => {}
             }
         }
         Ok(Preconditions { must_stay_absent, prior_states })
@@ -330,7 +330,7 @@ impl Commit<'_> {
             ops.push(Op::Delete(Delete { path, version: Version::Any }));
         }
         for (path, node) in &self.nodes {
-            if let (Some(State::Present(_, stat)), Intent::ReadOnly) = (&node.read, &node.intent) {
+            if let (Some(ReadState::Present(_, stat)), Intent::ReadOnly) = (&node.read, &node.intent) {
                 ops.push(Op::Check { path, version: Version::Exactly(stat.version) });
             }
         }
@@ -339,14 +339,16 @@ impl Commit<'_> {
         for (path, node) in &self.nodes {
             let (Some(state), Intent::Write(data)) = (&node.read, &node.intent) else { continue };
             ops.push(match state {
-                State::Present(_, stat) => {
+                ReadState::Present(_, stat) => {
                     Op::SetData(SetData { path, data: data.into(), version: Version::Exactly(stat.version) })
                 }
-                State::Absent => Op::Create(Create2 { acl: node.acl.as_deref(), ..Create2::new(path.as_str(), data) }),
+                ReadState::Absent => {
+                    Op::Create(Create2 { acl: node.acl.as_deref(), ..Create2::new(path.as_str(), data) })
+                }
             });
         }
         for (path, node) in self.nodes.iter().rev() {
-            if let (Some(State::Present(_, stat)), Intent::Delete) = (&node.read, &node.intent) {
+            if let (Some(ReadState::Present(_, stat)), Intent::Delete) = (&node.read, &node.intent) {
                 ops.push(Op::Delete(Delete { path, version: Version::Exactly(stat.version) }));
             }
         }
@@ -439,7 +441,7 @@ impl Commit<'_> {
     fn had_no_child(&self, plan: &Plan<'_>, path: &str) -> bool {
         let is_own_witness = |op: &Op<'_>| path::parent(op.path()) == Some(path) && Witness::is_at(op.path());
         let read = self.nodes.get(path).and_then(|node| node.read.as_ref());
-        let was_empty = matches!(read, Some(State::Present(_, stat)) if stat.num_children == 0);
+        let was_empty = matches!(read, Some(ReadState::Present(_, stat)) if stat.num_children == 0);
         was_empty || plan.ops[..plan.check_count].iter().any(is_own_witness)
     }
 
@@ -482,15 +484,15 @@ impl Commit<'_> {
     }
 }
 
-pub(super) async fn read_state(client: &Client, path: &str) -> Result<State, Error> {
+pub(super) async fn read_state(client: &Client, path: &str) -> Result<ReadState, Error> {
     let found = Found::read(client, path).await?;
-    Ok(found.map_or(State::Absent, |found| State::Present(found.data, found.stat)))
+    Ok(found.map_or(ReadState::Absent, |found| ReadState::Present(found.data, found.stat)))
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Node {
     /// The node as it was when it was first read. `None` if it has not been read.
-    pub(super) read: Option<State>,
+    pub(super) read: Option<ReadState>,
     pub(super) intent: Intent,
     /// The ACL if the node is created. An existing node must not be more open. `None` means the
     /// client's default.
@@ -508,12 +510,12 @@ pub(super) enum Intent {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum State {
+pub(super) enum ReadState {
     Absent,
     Present(Bytes, Stat),
 }
 
-impl State {
+impl ReadState {
     fn stat(&self) -> Option<Stat> {
         match self {
             Self::Present(_, stat) => Some(*stat),

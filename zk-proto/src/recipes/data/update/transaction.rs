@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::{
     Found, Update,
-    commit::{Commit, Intent, Node, State, read_state},
+    commit::{Commit, Intent, Node, ReadState, read_state},
     frame::{Finisher, Frame},
     puts::Put,
 };
@@ -288,7 +288,7 @@ impl Transaction {
     /// Returns the node as the server has shown it, if the function has read it and not changed it.
     pub(in crate::recipes) fn unchanged_node(&self, path: &str) -> Option<Found> {
         match self.changes.nodes.get(path)? {
-            Node { read: Some(State::Present(data, stat)), intent: Intent::ReadOnly, .. } => {
+            Node { read: Some(ReadState::Present(data, stat)), intent: Intent::ReadOnly, .. } => {
                 Some(Found { data: data.clone(), stat: *stat })
             }
             _ => None,

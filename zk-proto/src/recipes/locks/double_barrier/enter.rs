@@ -83,16 +83,16 @@ impl DoubleBarrier {
             };
             let step = self.act_on(&mut snapshot, &own, &mut last_answer, deadline).await;
             match step {
-                Ok(Step::Inside(round)) => return Ok(Attempt::Inside { own, round }),
-                Ok(Step::TimedOut) => {
+                Ok(EnterStep::Inside(round)) => return Ok(Attempt::Inside { own, round }),
+                Ok(EnterStep::TimedOut) => {
                     own.forget();
                     return Ok(Attempt::TimedOut);
                 }
-                Ok(Step::OwnNodeGone) => {
+                Ok(EnterStep::OwnNodeGone) => {
                     own.forget();
                     return Ok(Attempt::OwnNodeGone);
                 }
-                Ok(Step::ReadAgain) => {}
+                Ok(EnterStep::ReadAgain) => {}
                 // The barrier has changed since the snapshot, so read it again.
                 Err(error) if is_conflict(&error) => {}
                 Err(error) => wait_if_retryable_in_session(&self.client, error).await?,
@@ -132,23 +132,23 @@ impl DoubleBarrier {
         own: &OwnNode,
         last_answer: &mut Zxid,
         deadline: &mut Deadline<'_>,
-    ) -> Result<Step, Error> {
+    ) -> Result<EnterStep, Error> {
         let session = own.session();
         let awaited = match snapshot.state {
-            EntryState::OwnNodeGone => return Ok(Step::OwnNodeGone),
-            EntryState::OpenedAfterArrival(round) => return Ok(Step::Inside(round)),
+            EntryState::OwnNodeGone => return Ok(EnterStep::OwnNodeGone),
+            EntryState::OpenedAfterArrival(round) => return Ok(EnterStep::Inside(round)),
             EntryState::OpenedBeforeArrival(round) => {
                 // A latecomer may join a round only while another member is still inside.
                 if let Some(member) = self.find_member_inside(session, &snapshot.names, round).await? {
                     self.enter_late(own, &member).await?;
-                    return Ok(Step::Inside(round));
+                    return Ok(EnterStep::Inside(round));
                 }
                 // All members of that round are gone, but have left `ready` behind.
                 self.close_abandoned_round(own, snapshot.barrier_version).await?;
-                return Ok(Step::ReadAgain);
+                return Ok(EnterStep::ReadAgain);
             }
             EntryState::EnoughMembers => match self.try_to_open(snapshot, own, deadline.has_passed).await? {
-                Opening::Advanced => return Ok(Step::ReadAgain),
+                Opening::Advanced => return Ok(EnterStep::ReadAgain),
                 Opening::WaitsFor(awaited) => awaited,
             },
             EntryState::TooFewMembers => Awaited::Arrival,
@@ -156,7 +156,7 @@ impl DoubleBarrier {
         if deadline.has_passed {
             // Fails as a conflict if the barrier has opened since the snapshot.
             self.withdraw(session, own, snapshot.barrier_version).await?;
-            return Ok(Step::TimedOut);
+            return Ok(EnterStep::TimedOut);
         }
         // If each member kept its list, memory would grow with the square of their number.
         snapshot.names = Children::default();
@@ -165,7 +165,7 @@ impl DoubleBarrier {
             *last_answer = self.answer_roll_call(own).await?;
         }
         self.wait_for_change(own, snapshot, awaited, deadline).await?;
-        Ok(Step::ReadAgain)
+        Ok(EnterStep::ReadAgain)
     }
 
     /// Takes the next step towards opening a barrier that has enough nodes.
@@ -325,7 +325,7 @@ enum Attempt {
 }
 
 /// The result of acting on one [`Snapshot`].
-enum Step {
+enum EnterStep {
     Inside(Zxid),
     /// The deadline has passed, and the member has deleted its node.
     TimedOut,

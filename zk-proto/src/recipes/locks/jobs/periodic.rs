@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     Recording, acquire, fenced, is_retryable,
-    record::{Attempt, Record, Step},
+    record::{Attempt, JobStep, Record},
     retry,
 };
 use crate::{
@@ -208,13 +208,13 @@ impl<'a> Schedule<'a> {
         }
         let now = Duration::from_millis(u64::try_from(stat.mtime).unwrap_or(0));
         match record.next_step(now.as_secs(), self.period.as_secs(), guard.fencing_token().0) {
-            Step::Begin(attempt) => {
+            JobStep::Begin(attempt) => {
                 *last_sent = Some(attempt);
                 let data = Record::Begun(attempt).to_string();
                 let stat = write(self.client, guard, self.path, data.as_bytes(), stat.version).await?;
                 Ok(Some(Begun { attempt, version: stat.version }))
             }
-            Step::WaitUntil(due) => {
+            JobStep::WaitUntil(due) => {
                 if let Some(start) = record.start().filter(|start| *start > now.as_secs()) {
                     Report::ClockBehindJob { seconds: start - now.as_secs() }.emit(self.client, self.path);
                 }

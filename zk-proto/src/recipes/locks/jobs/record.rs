@@ -33,7 +33,7 @@ pub(super) struct Attempt {
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum JobStep {
     WaitUntil(u64),
     Begin(Attempt),
 }
@@ -65,7 +65,7 @@ impl Record {
     }
 
     /// Decides what the holder with this `token` does. The record may date from another `period`.
-    pub(super) fn next_step(self, now: u64, period: u64, token: u64) -> Step {
+    pub(super) fn next_step(self, now: u64, period: u64, token: u64) -> JobStep {
         let start = now - now % period;
         let next_start = self.start().map_or(0, |last| (last - last % period).saturating_add(period));
         let (due, number, last_done) = match self {
@@ -77,11 +77,11 @@ impl Record {
             Self::Begun(last) => (next_start, 1, last.last_done),
         };
         if now < due {
-            return Step::WaitUntil(due);
+            return JobStep::WaitUntil(due);
         }
         // The delay doubles from 2 s. The limit, 34 years, only prevents an overflow.
         let retry_at = now + (1 << number.min(30));
-        Step::Begin(Attempt { start, number, retry_at, last_done, token })
+        JobStep::Begin(Attempt { start, number, retry_at, last_done, token })
     }
 }
 
@@ -116,8 +116,8 @@ mod tests {
     /// Returns the step at second 1050, with a period of 100 s.
     fn step_after(record: &str) -> String {
         match Record::parse(record.as_bytes()).unwrap().next_step(1050, 100, 9) {
-            Step::WaitUntil(due) => format!("wait until {due}"),
-            Step::Begin(attempt) => Record::Begun(attempt).to_string(),
+            JobStep::WaitUntil(due) => format!("wait until {due}"),
+            JobStep::Begin(attempt) => Record::Begun(attempt).to_string(),
         }
     }
 
@@ -144,8 +144,8 @@ mod tests {
 
     #[test]
     fn a_period_longer_than_unix_time_runs_once() {
-        assert!(matches!(Record::Empty.next_step(1050, u64::MAX, 9), Step::Begin(Attempt { start: 0, .. })));
-        assert_eq!(Record::Done(0).next_step(1050, u64::MAX, 9), Step::WaitUntil(u64::MAX));
+        assert!(matches!(Record::Empty.next_step(1050, u64::MAX, 9), JobStep::Begin(Attempt { start: 0, .. })));
+        assert_eq!(Record::Done(0).next_step(1050, u64::MAX, 9), JobStep::WaitUntil(u64::MAX));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! The node must exist with the caller's data, although sessions expire and other clients may
 //! delete or change it. So after each event, the task checks the node with a watched `exists`, and
-//! *repairs* it if needed: recreates, replaces or overwrites it. It runs one [`Step`] at a time,
+//! *repairs* it if needed: recreates, replaces or overwrites it. It runs one [`StepFuture`] at a time,
 //! such as a create followed by a check.
 //!
 //! The task waits in `next_event`, records a step's result in `handle_outcome` or `handle_failure`,
@@ -15,9 +15,9 @@ use bytes::Bytes;
 use super::{
     KeptMode, KeptSpec, OnChange, OnMissingParent, Presence,
     action::{Action, KnownData, LocalView, next_action},
-    removal::{KnownPath, Meant},
+    removal::{KnownPath, ShouldDelete},
     status::{EndReason, KeptState, SharedStatus},
-    steps::{DesiredData, Effect, KeptPath, Naming, Outcome, Step, StepContext, StepKind},
+    steps::{DesiredData, Effect, KeptPath, Naming, Outcome, StepContext, StepFuture, StepKind},
 };
 use crate::{
     SessionId, Zxid,
@@ -131,7 +131,7 @@ struct Flush {
 enum Phase {
     /// There is no session to work in, or the node is being removed.
     Idle,
-    Stepping(Step),
+    Stepping(StepFuture),
     Watching,
     BackingOff(Sleep),
     /// Backing off after the server has refused a request. A watch event or new data ends this
@@ -922,13 +922,15 @@ impl Reconciler {
         let seen = self.node.last_stat.filter(|stat| stat.ephemeral_owner == SessionId::NONE);
         let status = &self.status;
         let last_write = &self.node.last_write;
-        let is_meant = |stat: &Stat| match seen.filter(|_| !status.has_subscriber()) {
-            Some(seen) if seen.czxid != stat.czxid => Meant::No,
+        let should_delete = |stat: &Stat| match seen.filter(|_| !status.has_subscriber()) {
+            Some(seen) if seen.czxid != stat.czxid => ShouldDelete::No,
             // The change may be this task's own write, whose reply it has not seen.
-            Some(seen) if seen.mzxid != stat.mzxid => last_write.clone().map_or(Meant::No, Meant::IfDataIs),
-            _ => Meant::Yes,
+            Some(seen) if seen.mzxid != stat.mzxid => {
+                last_write.clone().map_or(ShouldDelete::No, ShouldDelete::IfDataIs)
+            }
+            _ => ShouldDelete::Yes,
         };
-        self.context(session).remove(known_path, &is_meant).await
+        self.context(session).remove(known_path, &should_delete).await
     }
 
     fn delete_if_created_late(&self, session: SessionId) {

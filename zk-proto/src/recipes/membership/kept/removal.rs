@@ -31,10 +31,10 @@ use crate::{
 };
 
 /// Decides whether a removal may delete the node that it has found.
-type NodeFilter<'a> = &'a (dyn Fn(&Stat) -> Meant + Sync);
+type NodeFilter<'a> = &'a (dyn Fn(&Stat) -> ShouldDelete + Sync);
 
-/// Whether a node is the one that a removal is meant to delete.
-pub(super) enum Meant {
+/// Whether a removal should delete the node that it has found.
+pub(super) enum ShouldDelete {
     Yes,
     No,
     /// The node has been written since it was last seen, perhaps by the remover itself.
@@ -51,35 +51,35 @@ pub(super) enum KnownPath {
 
 impl StepContext {
     /// Deletes the kept node at `self.path`. An ephemeral node must belong to this session.
-    /// Persistent nodes have no owner, so `is_meant` decides whether to delete the one at the path.
+    /// Persistent nodes have no owner, so `should_delete` decides whether to delete the one at the path.
     ///
     /// # Errors
     ///
     /// Returns the server's errors; the end of the session is not an error. After an error, the
     /// client keeps trying to delete an ephemeral node in the background. A persistent node stays,
     /// because another client may be using it by the time a retry succeeds.
-    pub(super) async fn remove(self, known_path: KnownPath, is_meant: NodeFilter<'_>) -> Result<(), Error> {
+    pub(super) async fn remove(self, known_path: KnownPath, should_delete: NodeFilter<'_>) -> Result<(), Error> {
         if !self.spec.mode.is_ephemeral() {
-            return self.remove_persistent(is_meant).await;
+            return self.remove_persistent(should_delete).await;
         }
         let client = self.client.clone();
         let session = self.session;
         cleanup::remove(&client, session, NodeToRemove::new(self, known_path)).await
     }
 
-    async fn remove_persistent(&self, is_meant: NodeFilter<'_>) -> Result<(), Error> {
+    async fn remove_persistent(&self, should_delete: NodeFilter<'_>) -> Result<(), Error> {
         let Some(tracker) = self.spec.lost_creates.oldest_tracker() else {
             // No create was lost, so none can bring the node back.
-            return self.delete_with_retries(LateWriteTracker::begin(&self.client), is_meant).await;
+            return self.delete_with_retries(LateWriteTracker::begin(&self.client), should_delete).await;
         };
-        self.delete_with_retries(tracker, is_meant).await?;
+        self.delete_with_retries(tracker, should_delete).await?;
         self.undo_late_create(tracker).await
     }
 
-    async fn delete_with_retries(&self, tracker: LateWriteTracker, is_meant: NodeFilter<'_>) -> Result<(), Error> {
+    async fn delete_with_retries(&self, tracker: LateWriteTracker, should_delete: NodeFilter<'_>) -> Result<(), Error> {
         let attempt = || async {
             let context = Self { session: wait_for_session(&self.client).await?, ..self.clone() };
-            context.delete_if_owned(tracker, is_meant).await
+            context.delete_if_owned(tracker, should_delete).await
         };
         retry_in_any_session(&self.client, attempt).await
     }
@@ -96,7 +96,7 @@ impl StepContext {
         // only if it has the data of a lost create.
         let found = retry_in_any_session(client, || Found::read_after_sync(client, &self.path)).await?;
         if found.is_some_and(|found| self.spec.lost_creates.has_data(&found.data)) {
-            self.delete_with_retries(tracker, &|_| Meant::Yes).await?;
+            self.delete_with_retries(tracker, &|_| ShouldDelete::Yes).await?;
         }
         Ok(())
     }
@@ -105,16 +105,16 @@ impl StepContext {
     ///
     /// An earlier, lost delete could hit the next node at the path. So this waits for late writes
     /// before it frees the path. If the node is replaced during that wait, it deletes nothing.
-    async fn delete_if_owned(&self, tracker: LateWriteTracker, is_meant: NodeFilter<'_>) -> Result<(), Error> {
+    async fn delete_if_owned(&self, tracker: LateWriteTracker, should_delete: NodeFilter<'_>) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { SessionId::NONE };
         // The `sync` makes this read show this session's earlier writes, except late ones.
         let find = || async {
             let stat = exists_after_sync_once(&self.client, self.session, &self.path).await?;
             let Some(stat) = stat.filter(|stat| stat.ephemeral_owner == owner) else { return Ok(None) };
-            Ok(match is_meant(&stat) {
-                Meant::Yes => Some(stat),
-                Meant::No => None,
-                Meant::IfDataIs(data) => self.may_have_data(&data).await?.then_some(stat),
+            Ok(match should_delete(&stat) {
+                ShouldDelete::Yes => Some(stat),
+                ShouldDelete::No => None,
+                ShouldDelete::IfDataIs(data) => self.may_have_data(&data).await?.then_some(stat),
             })
         };
         loop {
@@ -186,7 +186,7 @@ impl Removable for NodeToRemove {
         match self.known_path {
             KnownPath::Full => {
                 // Another session may have reused the path, so check the owner.
-                self.context.delete_if_owned(self.tracker, &|_| Meant::Yes).await?;
+                self.context.delete_if_owned(self.tracker, &|_| ShouldDelete::Yes).await?;
                 self.context.sweep_late_creates(Naming::Fixed);
             }
             KnownPath::Prefix => {

@@ -344,7 +344,7 @@ impl StepContext {
 }
 
 /// A step that is under way.
-pub(super) type Step = Pin<Box<dyn Future<Output = Outcome> + Send>>;
+pub(super) type StepFuture = Pin<Box<dyn Future<Output = Outcome> + Send>>;
 
 /// The node's `Stat`, or `None` when it is missing, and a watch on it.
 pub(super) type CheckResult = Result<(Option<Stat>, CheckedWatcher), Error>;

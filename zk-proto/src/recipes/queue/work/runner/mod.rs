@@ -28,7 +28,7 @@ use crate::{
 };
 
 use job::RunningJob;
-use slots::{Slots, Step};
+use slots::{RunnerStep, Slots};
 
 pub use job::{Job, JobError};
 
@@ -184,8 +184,8 @@ impl<C: ValueCodec, F> Worker<C, F> {
                     slots.finish(job, outcome);
                 }
                 match ready!(slots.poll(cx)) {
-                    Step::Run(job) => jobs.push(run(codec.clone(), handler.clone(), job)),
-                    Step::End(result) => return Poll::Ready(result),
+                    RunnerStep::Run(job) => jobs.push(run(codec.clone(), handler.clone(), job)),
+                    RunnerStep::End(result) => return Poll::Ready(result),
                 }
             }
         });

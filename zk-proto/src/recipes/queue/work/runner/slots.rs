@@ -77,7 +77,7 @@ impl RawQueue {
     }
 }
 
-pub(super) enum Step {
+pub(super) enum RunnerStep {
     Run(Arc<RunningJob>),
     End(Result<(), Error>),
 }
@@ -205,18 +205,18 @@ impl<'a> Slots<'a> {
         }
     }
 
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Step> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<RunnerStep> {
         self.queue.store.list_cache.apply_events(&mut self.list_events, cx);
         loop {
             match self.next_event(cx) {
                 Some(event) => {
                     if let Some(job) = self.handle_event(event) {
-                        return Poll::Ready(Step::Run(job));
+                        return Poll::Ready(RunnerStep::Run(job));
                     }
                 }
                 None if self.is_stopping() && self.running == 0 => {
                     if self.claims.is_empty() && self.settles.is_empty() {
-                        return Poll::Ready(Step::End(self.end.clone().unwrap_or(Ok(()))));
+                        return Poll::Ready(RunnerStep::End(self.end.clone().unwrap_or(Ok(()))));
                     }
                     if !self.duties.is_empty() {
                         return Poll::Pending;
