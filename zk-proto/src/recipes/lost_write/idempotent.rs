@@ -24,7 +24,7 @@ use core::{
 
 use bytes::Bytes;
 
-use super::{AttemptError, DisconnectCount, LateWriteTracker, mark_maybe_applied, with_late_write_tracker};
+use super::{AttemptError, DisconnectCount, LateWriteTracker, Verdict, mark_maybe_applied, with_late_write_tracker};
 use crate::{
     SessionId, Zxid,
     client::{Call, Client, Error, ErrorKind, Sleep},
@@ -350,9 +350,9 @@ impl<'a> RetriedCall<'a> {
         let disconnects = DisconnectCount::after_first_loss();
         loop {
             match operation.check_before_resend(self, lost).await {
-                Ok(Finding::NotApplied) => {}
-                Ok(Finding::Applied(applied)) => return Ok(ResendOutcome::Applied(applied)),
-                Ok(Finding::Unknown) => return Err(ErrorKind::Lost.into()),
+                Ok(Verdict::NotApplied) => {}
+                Ok(Verdict::Applied(applied)) => return Ok(ResendOutcome::Applied(applied)),
+                Ok(Verdict::Unknown | Verdict::MayArriveLate(_)) => return Err(ErrorKind::Lost.into()),
                 Err(error) => return Err(mark_maybe_applied(error)),
             }
             let options = ResendOptions { session, disconnects: disconnects.get() };
@@ -387,18 +387,18 @@ impl<'a> RetriedCall<'a> {
         lost: LostAttempt,
         error: Error,
     ) -> Result<O::Output, Error> {
-        let mut finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
-        let is_applied = matches!(finding, Finding::Applied(_));
+        let mut verdict = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
+        let is_applied = matches!(verdict, Verdict::Applied(_));
 
         if tracker.wait_out_stall(self.client).await && !is_applied {
             // A late write may have been applied during the wait.
-            finding = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
+            verdict = operation.check(self, lost, error.code()).await.map_err(mark_maybe_applied)?;
         }
 
-        match finding {
-            Finding::Applied(applied) => Ok(applied),
-            Finding::NotApplied => Err(error),
-            Finding::Unknown => match error.code() {
+        match verdict {
+            Verdict::Applied(applied) => Ok(applied),
+            Verdict::NotApplied => Err(error),
+            Verdict::Unknown | Verdict::MayArriveLate(_) => match error.code() {
                 // The write was lost too often. That error already says it may have been applied.
                 None => Err(error),
                 // The node is gone, so nothing of the write remains either way.
@@ -419,39 +419,39 @@ impl RetriedCall<'_> {
         lost: LostAttempt,
         resend_error: Option<ErrorCode>,
         create: Create2<'_>,
-    ) -> Result<Finding<(String, Stat)>, Error> {
+    ) -> Result<Verdict<(String, Stat)>, Error> {
         let Some((found, stat)) = self.read_node(lost.session).await? else {
             // If the resend met a node that was deleted since, that node may have been this call's.
             let has_existed = resend_error == Some(ErrorCode::NodeExists);
-            return Ok(if has_existed { Finding::Unknown } else { Finding::NotApplied });
+            return Ok(if has_existed { Verdict::Unknown } else { Verdict::NotApplied });
         };
         let owner = if create.mode.is_ephemeral() { lost.session } else { SessionId::NONE };
         let is_older_than_call = stat.czxid <= lost.last_zxid;
         if stat.ephemeral_owner != owner || is_older_than_call {
-            return Ok(Finding::NotApplied);
+            return Ok(Verdict::NotApplied);
         }
         if stat.version != 0 {
             // The data that the node was created with has been overwritten.
-            return Ok(Finding::Unknown);
+            return Ok(Verdict::Unknown);
         }
         if !is_same_data(&found, &create.data) {
-            return Ok(Finding::NotApplied);
+            return Ok(Verdict::NotApplied);
         }
-        Ok(Finding::Applied((self.path.into(), stat)))
+        Ok(Verdict::Applied((self.path.into(), stat)))
     }
 
     /// Checks a `delete`. It counts as applied if the node is gone.
-    async fn check_delete(self, lost: LostAttempt, resend_error: Option<ErrorCode>) -> Result<Finding<()>, Error> {
+    async fn check_delete(self, lost: LostAttempt, resend_error: Option<ErrorCode>) -> Result<Verdict<()>, Error> {
         if resend_error == Some(ErrorCode::NoNode) {
-            return Ok(Finding::Applied(()));
+            return Ok(Verdict::Applied(()));
         }
         // `for_recipe` exempts the read from the client's request timeout.
         Ok(match exists_after_sync(&self.client.for_recipe(), lost.session, self.path).await? {
-            None => Finding::Applied(()),
+            None => Verdict::Applied(()),
             // The node is older than this call, so it was never deleted.
-            Some(stat) if stat.czxid <= lost.last_zxid => Finding::NotApplied,
+            Some(stat) if stat.czxid <= lost.last_zxid => Verdict::NotApplied,
             // Another client may have created the node again after the lost attempt deleted it.
-            Some(_) => Finding::Unknown,
+            Some(_) => Verdict::Unknown,
         })
     }
 
@@ -532,15 +532,6 @@ enum Success<T> {
     MayBeOutdated(T),
 }
 
-/// What the node shows about a lost attempt.
-enum Finding<T> {
-    /// The attempt was applied, with this result.
-    Applied(T),
-    /// The attempt was not applied, or nothing of it remains.
-    NotApplied,
-    Unknown,
-}
-
 /// A write that [`RetriedCall::run`], the retry loop, can send and check. In the methods, `retried`
 /// provides the client, the path and the reads that inspect the node.
 trait Operation: Send + Sync {
@@ -554,18 +545,20 @@ trait Operation: Send + Sync {
         &self,
         _retried: RetriedCall<'_>,
         _lost: LostAttempt,
-    ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send {
-        ready(Ok(Finding::NotApplied))
+    ) -> impl Future<Output = Result<Verdict<Self::Output>, Error>> + Send {
+        ready(Ok(Verdict::NotApplied))
     }
 
     /// Reads the node after a failed resend, and decides whether a lost attempt was applied.
     /// `resend_error` is the server's error code for the resend, if there is one.
+    ///
+    /// Here, `NotApplied` means "not so far", or that nothing of the attempt remains.
     fn check(
         &self,
         retried: RetriedCall<'_>,
         lost: LostAttempt,
         resend_error: Option<ErrorCode>,
-    ) -> impl Future<Output = Result<Finding<Self::Output>, Error>> + Send;
+    ) -> impl Future<Output = Result<Verdict<Self::Output>, Error>> + Send;
 
     /// Rereads the `Stat` that a successful resend has returned. It is out of date if a stalled
     /// server has delivered the lost attempt afterwards. Only a `set_data` needs this, because it
@@ -588,8 +581,8 @@ impl<'a> Operation for Call<'a, SetData<'a>, Stat> {
     }
 
     /// Nothing in a node shows who has set its data.
-    async fn check(&self, _: RetriedCall<'_>, _: LostAttempt, _: Option<ErrorCode>) -> Result<Finding<Stat>, Error> {
-        Ok(Finding::Unknown)
+    async fn check(&self, _: RetriedCall<'_>, _: LostAttempt, _: Option<ErrorCode>) -> Result<Verdict<Stat>, Error> {
+        Ok(Verdict::Unknown)
     }
 
     async fn refresh(&self, retried: RetriedCall<'_>, lost: LostAttempt, resent: Stat) -> Stat {
@@ -610,11 +603,11 @@ impl<'a> Operation for Call<'a, Delete<'a>, ()> {
         retried: RetriedCall<'_>,
         lost: LostAttempt,
         resend_error: Option<ErrorCode>,
-    ) -> Result<Finding<()>, Error> {
+    ) -> Result<Verdict<()>, Error> {
         retried.check_delete(lost, resend_error).await
     }
 
-    async fn check_before_resend(&self, retried: RetriedCall<'_>, lost: LostAttempt) -> Result<Finding<()>, Error> {
+    async fn check_before_resend(&self, retried: RetriedCall<'_>, lost: LostAttempt) -> Result<Verdict<()>, Error> {
         retried.check_delete(lost, None).await
     }
 }
@@ -642,7 +635,7 @@ where
         retried: RetriedCall<'_>,
         lost: LostAttempt,
         resend_error: Option<ErrorCode>,
-    ) -> Result<Finding<Self::Output>, Error> {
+    ) -> Result<Verdict<Self::Output>, Error> {
         let (_, request, _) = self.call.parts();
         retried.check_create(lost, resend_error, request.clone()).await
     }
