@@ -10,7 +10,7 @@ use std::{
 use async_std::io::{Read, Write};
 use bytes::BytesMut;
 use zk_proto::{
-    client::{Driver, OffersThread, OwnThread, Runtime, drive},
+    client::{Driver, OwnThread, Runtime, drive},
     internal::{ConnectorIo, StreamIo, first_chunk},
 };
 
@@ -86,9 +86,6 @@ where
         });
     }
 }
-
-// Enables `Builder::dedicated_thread`.
-impl<C> OffersThread for Connector<C> where Self: Runtime {}
 
 #[doc(hidden)]
 impl<S: Read + Write + Unpin> StreamIo<S> for AsyncStdIo {

@@ -325,20 +325,15 @@ impl Runtime for AsyncStd {
             .map(async_std::task::spawn);
     }
 
+    /// Drives the client on a new thread. That thread or async-std's IO thread polls the sockets and
+    /// timers. Neither runs the program's tasks, so those cannot delay the client.
     fn start_in_own_thread(&self, driver: Driver) {
-        OwnThread::start(driver, Self::drive_here);
-    }
-}
-
-impl DedicatedThread for AsyncStd {
-    /// Drives the client on the calling thread. That thread or async-std's IO thread polls the
-    /// sockets and timers. Neither runs the program's tasks, so those cannot delay the client.
-    fn drive_here(driver: Driver) {
-        driver.set_log_thread(&LOG_THREAD);
-        let (driver, io) = AsyncStdIo::for_driver(driver);
-        // Wrapping the IO in `OwnThread` tells the driver that no caller shares its thread, so it
-        // need not yield.
-        async_std::task::block_on(zk_proto::internal::drive_with_read_pause(driver, OwnThread(io), io::next_tick));
+        OwnThread::start(driver, |driver| {
+            driver.set_log_thread(&LOG_THREAD);
+            let (driver, io) = AsyncStdIo::for_driver(driver);
+            // The `OwnThread` wrapper tells the driver that it need not yield to callers.
+            async_std::task::block_on(zk_proto::internal::drive_with_read_pause(driver, OwnThread(io), io::next_tick));
+        });
     }
 }
 

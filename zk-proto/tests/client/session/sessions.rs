@@ -6,7 +6,7 @@
 //! A stream from `states()` begins with the current state, which most tests skip.
 
 use zk_proto::{
-    client::{DedicatedThread, Driver, Runtime},
+    client::{Driver, Runtime},
     session::LossCause,
 };
 
@@ -367,10 +367,8 @@ fn replacing_the_runtime_discards_the_dedicated_thread_setting() {
         }
 
         fn start(&self, _: Driver) {}
-    }
 
-    impl DedicatedThread for WithThread {
-        fn drive_here(_: Driver) {}
+        fn start_in_own_thread(&self, _: Driver) {}
     }
 
     let builder = Builder::from_config(config()).with_runtime(WithThread).dedicated_thread();
