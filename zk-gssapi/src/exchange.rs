@@ -141,7 +141,7 @@ impl ExchangeState {
     }
 
     fn describe(&self, failure: &Failure) -> SaslFailure {
-        SaslFailure(escaped(&format!("GSSAPI: {failure}{}", LoginDetails(&self.login))))
+        SaslFailure(escaped(&format!("GSSAPI: {failure}{}", login_details(&self.login))))
     }
 
     fn begin(&mut self) -> Result<(Step, Stage), Failure> {
@@ -208,17 +208,15 @@ fn escaped(text: &str) -> String {
 }
 
 /// Formats the principals and a named ticket cache for the end of a message.
-struct LoginDetails<'a>(&'a LoginState);
-
-impl fmt::Display for LoginDetails<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LoginState { target, tickets, .. } = self.0;
+fn login_details(login: &LoginState) -> impl fmt::Display {
+    fmt::from_fn(move |f| {
+        let LoginState { target, tickets, .. } = login;
         write!(f, " (as {}", tickets.principal.as_deref().unwrap_or("the default principal"))?;
         if let Some(cache) = &tickets.cache {
             write!(f, " from {cache}")?;
         }
         write!(f, ", with {})", target.as_str())
-    }
+    })
 }
 
 /// The bit of "no security layer".

@@ -9,7 +9,7 @@ use rustls::{
     unbuffered::{ConnectionState, EncodeError, EncodeTlsData, EncryptError, InsufficientSizeError},
 };
 
-use super::{Tls, TlsError, error::WithAdvice};
+use super::{Tls, TlsError, error::with_advice};
 use crate::{Server, Transmit};
 
 const RECORD_HEADER_BYTES: usize = 5;
@@ -51,7 +51,7 @@ pub(super) enum ChannelError {
     NotTls(rustls::Error),
     #[error("TLS: {}", crate::session::ANSWER_IS_HTTP)]
     Http,
-    #[error("TLS: {}", WithAdvice(.0))]
+    #[error("TLS: {}", with_advice(.0))]
     Rustls(rustls::Error),
     #[error("TLS: the server has closed the connection")]
     Closed,

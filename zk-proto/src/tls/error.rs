@@ -68,16 +68,11 @@ pub enum TlsError {
 }
 
 /// Displays an error, and how to fix it if that is known.
-pub(super) struct WithAdvice<'a>(pub(super) &'a rustls::Error);
-
-impl fmt::Display for WithAdvice<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0)?;
-        match advice(self.0) {
-            Some(advice) => write!(f, " ({advice})"),
-            None => Ok(()),
-        }
-    }
+pub(super) fn with_advice(error: &rustls::Error) -> impl fmt::Display {
+    fmt::from_fn(move |f| match advice(error) {
+        Some(advice) => write!(f, "{error} ({advice})"),
+        None => write!(f, "{error}"),
+    })
 }
 
 fn advice(error: &rustls::Error) -> Option<&'static str> {

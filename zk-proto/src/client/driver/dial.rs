@@ -141,21 +141,19 @@ pub enum DialError {
     #[error("name has no address")]
     NoAddress,
     /// No address could be reached.
-    #[error("{}", Reasons(.0))]
+    #[error("{}", reasons(.0))]
     Connect(Vec<(SocketAddr, io::Error)>),
     /// The connection could not be opened [by name](Io::connect_by_name).
     #[error("connector: {0}")]
     ByName(io::Error),
 }
 
-struct Reasons<'a>(&'a [(SocketAddr, io::Error)]);
-
-impl fmt::Display for Reasons<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (address, error)) in self.0.iter().enumerate() {
+fn reasons(failures: &[(SocketAddr, io::Error)]) -> impl fmt::Display {
+    fmt::from_fn(move |f| {
+        for (index, (address, error)) in failures.iter().enumerate() {
             let separator = if index == 0 { "" } else { ", " };
             write!(f, "{separator}{error} ({address})")?;
         }
         Ok(())
-    }
+    })
 }

@@ -1,6 +1,6 @@
 //! Why a client has no session.
 
-use core::time::Duration;
+use core::{fmt, time::Duration};
 
 use crate::{Server, session::LossCause};
 
@@ -25,33 +25,14 @@ pub struct ConnectFailure {
 
 impl ConnectFailure {
     pub(in crate::client) fn causes(&self) -> String {
-        let common_cause = CommonCause { cause: self.cause.as_ref(), is_certain: self.is_certain };
-        format!("{}{common_cause}", ServerFailures(&self.servers))
-    }
-}
-
-/// Formats the common cause for the end of a message.
-struct CommonCause<'a> {
-    cause: Option<&'a LossCause>,
-    is_certain: bool,
-}
-
-impl core::fmt::Display for CommonCause<'_> {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        let Self { cause, is_certain } = self;
-        let Some(cause) = cause else { return Ok(()) };
-        write!(f, "; {}: {cause}", if *is_certain { "cause" } else { "probable cause" })
-    }
-}
-
-struct ServerFailures<'a>(&'a [(Server, Option<String>)]);
-
-impl core::fmt::Display for ServerFailures<'_> {
-    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        for (index, (server, cause)) in self.0.iter().enumerate() {
-            let separator = if index == 0 { "" } else { "; " };
-            write!(f, "{separator}{server}: {}", cause.as_deref().unwrap_or("no answer yet"))?;
-        }
-        Ok(())
+        fmt::from_fn(|f| {
+            for (index, (server, cause)) in self.servers.iter().enumerate() {
+                let separator = if index == 0 { "" } else { "; " };
+                write!(f, "{separator}{server}: {}", cause.as_deref().unwrap_or("no answer yet"))?;
+            }
+            let Some(cause) = &self.cause else { return Ok(()) };
+            write!(f, "; {}: {cause}", if self.is_certain { "cause" } else { "probable cause" })
+        })
+        .to_string()
     }
 }
