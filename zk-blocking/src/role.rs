@@ -1,6 +1,6 @@
 //! Tracks whether the current thread is inside `Wait::wait` or inside a driver.
 
-use std::cell::Cell;
+use std::{cell::Cell, mem::DropGuard};
 
 thread_local! {
     static ROLE: Cell<ThreadRole> = const { Cell::new(ThreadRole::Other) };
@@ -22,12 +22,6 @@ impl ThreadRole {
 
     /// Gives the current thread this role until the returned guard is dropped.
     pub(crate) fn enter(self) -> impl Drop {
-        struct Restore(ThreadRole);
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                ROLE.set(self.0);
-            }
-        }
-        Restore(ROLE.replace(self))
+        DropGuard::new(ROLE.replace(self), |previous| ROLE.set(previous))
     }
 }

@@ -118,7 +118,7 @@ mod on {
         #[inline]
         pub(crate) fn as_driver<T>(&self, work: impl FnOnce() -> T) -> T {
             let _entered =
-                self.0.get().filter(|_| is_level_enabled(Level::DEBUG)).map(|queued| AsDriver::enter(queued));
+                self.0.get().filter(|_| is_level_enabled(Level::DEBUG)).map(|queued| enter_as_driver(queued));
             work()
         }
 
@@ -174,23 +174,15 @@ mod on {
         }
     }
 
-    struct AsDriver<'a>(&'a Queued);
-
-    impl<'a> AsDriver<'a> {
-        fn enter(queued: &'a Queued) -> Self {
-            lock(&queued.driver).threads.push(system::thread_id());
-            Self(queued)
-        }
-    }
-
-    impl Drop for AsDriver<'_> {
-        fn drop(&mut self) {
-            let own = system::thread_id();
-            let threads = &mut lock(&self.0.driver).threads;
+    /// Counts the current thread as one of the driver's, until the returned guard is dropped.
+    fn enter_as_driver(queued: &Queued) -> impl Drop {
+        lock(&queued.driver).threads.push(system::thread_id());
+        core::mem::DropGuard::new(system::thread_id(), |own| {
+            let threads = &mut lock(&queued.driver).threads;
             if let Some(index) = threads.iter().position(|thread| *thread == own) {
                 threads.swap_remove(index);
             }
-        }
+        })
     }
 
     /// Waits for `work` in a new thread. Skips it if the system has no thread left.

@@ -1,6 +1,9 @@
 //! Under `explore`, no closure starts beside that of a live session.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::{
+    mem::DropGuard,
+    sync::atomic::{AtomicU32, Ordering::Relaxed},
+};
 
 use tokio::{runtime::Handle, time::timeout};
 use zk_testing::tokio::{Cluster, Explorer};
@@ -23,15 +26,6 @@ struct Resource {
     overlaps: AtomicU32,
 }
 
-/// Ends a use, even if a crash unwinds the thread.
-struct Use<'a>(&'a Resource, SessionId);
-
-impl Drop for Use<'_> {
-    fn drop(&mut self) {
-        self.0.users.lock().unwrap().retain(|user| *user != self.1);
-    }
-}
-
 impl Resource {
     async fn work(&self, session: SessionId) {
         let is_live = |user: &SessionId| self.cluster.sessions().iter().any(|live| live.id == *user);
@@ -41,7 +35,8 @@ impl Resource {
         }
         self.uses.fetch_add(1, Relaxed);
         self.users.lock().unwrap().push(session);
-        let _use = Use(self, session);
+        // Ends the use, even if a crash unwinds the thread.
+        let _use = DropGuard::new((), |()| self.users.lock().unwrap().retain(|user| *user != session));
         let sleep = {
             let _runtime = self.runtime.enter();
             tokio::time::sleep(WORK_TIME)

@@ -5,6 +5,7 @@
 
 use std::{
     future::pending,
+    mem::DropGuard,
     panic::resume_unwind,
     sync::{Arc, mpsc},
     thread::{self, JoinHandle},
@@ -116,17 +117,9 @@ async fn the_successor_waits_for_the_step_however_the_job_continues() {
 
 #[tokio::test(start_paused = true)]
 async fn the_successor_waits_for_the_jobs_destructors() {
-    struct BlocksOnDrop<'a>(&'a Step);
-
-    impl Drop for BlocksOnDrop<'_> {
-        fn drop(&mut self) {
-            self.0.block();
-        }
-    }
-
     let election = Election::start().await;
     let job = election.start_job(async |step: &Step| {
-        let _flush = BlocksOnDrop(step);
+        let _flush = DropGuard::new((), |()| step.block());
         pending().await
     });
 

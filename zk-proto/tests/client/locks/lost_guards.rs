@@ -12,7 +12,7 @@
 //! No rule suits every program, so some rows expect an overlap or a hang.
 //! `docs/decisions/0019-when-a-lost-guards-node-is-deleted.md` weighs the alternatives.
 
-use std::{cell::Cell, future::pending, rc::Rc, time::Duration};
+use std::{cell::Cell, future::pending, mem::DropGuard, rc::Rc, time::Duration};
 
 use tokio::{
     task::{LocalSet, spawn_local},
@@ -352,24 +352,13 @@ impl Process {
 
     /// Adds this holder's share to the load for `time`, or until the future is dropped.
     async fn work(&self, time: Duration) {
-        struct Working<'a> {
-            load: &'a Cell<u32>,
-            share: u32,
-        }
-
-        impl Drop for Working<'_> {
-            fn drop(&mut self) {
-                self.load.set(self.load.get() - self.share);
-            }
-        }
-
         let share = match self.recipe {
             OneOfThreeLeases => CAPACITY / 3,
             Reader if !self.is_rival => 1,
             _ => CAPACITY,
         };
         self.load.set(self.load.get() + share);
-        let _working = Working { load: &self.load, share };
+        let _working = DropGuard::new((), |()| self.load.set(self.load.get() - share));
         sleep(time).await;
     }
 

@@ -1,6 +1,9 @@
 //! `Client::ended` and `Client::run_until`.
 
-use std::future::{pending, ready};
+use std::{
+    future::{pending, ready},
+    mem::DropGuard,
+};
 
 use tokio::time::{Instant, timeout};
 use zk_testing::{TestServer, tokio::Cluster};
@@ -57,16 +60,10 @@ async fn work_that_closes_the_client_itself_decides_the_result() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_drops_the_work_and_then_closes_the_session() -> TestResult {
-    struct NotesState<'a>(&'a Client, &'a Mutex<Option<State>>);
-    impl Drop for NotesState<'_> {
-        fn drop(&mut self) {
-            *self.1.lock().unwrap() = Some(self.0.state());
-        }
-    }
     let (cluster, client) = cluster_and_client().await;
     let state_at_drop = Mutex::new(None);
     let work = async {
-        let _notes = NotesState(&client, &state_at_drop);
+        let _notes = DropGuard::new((), |()| *state_at_drop.lock().unwrap() = Some(client.state()));
         hold_lock(&client).await
     };
 

@@ -6,6 +6,7 @@
 
 use std::{
     future::{pending, poll_fn},
+    mem::DropGuard,
     pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Poll, Waker, ready},
@@ -60,7 +61,7 @@ impl Cluster {
         self.runtime.spawn(reporting_panics(async move {
             loop {
                 let lifecycle = Arc::new(Lifecycle { name: Some(name.clone()), ..Lifecycle::default() });
-                let _exit = ExitGuard(&lifecycle);
+                let _exit = DropGuard::new((), |()| lifecycle.end());
                 // `async` defers the call until `PROCESS` is set, because `program` may start
                 // clients before it returns its future.
                 let running = async { program(Self { process: Some(lifecycle.clone()), ..cluster.clone() }).await };
@@ -163,13 +164,5 @@ impl Lifecycle {
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-struct ExitGuard<'a>(&'a Lifecycle);
-
-impl Drop for ExitGuard<'_> {
-    fn drop(&mut self) {
-        self.0.end();
     }
 }

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, IoSlice};
+use std::mem::DropGuard;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -63,18 +64,6 @@ impl SimIo {
     }
 }
 
-/// Cancels a pending dial when the `connect` future is dropped.
-struct Dialing {
-    net: Rc<RefCell<Net>>,
-    dial: u32,
-}
-
-impl Drop for Dialing {
-    fn drop(&mut self) {
-        self.net.borrow_mut().cancel_dial(self.dial);
-    }
-}
-
 impl Io for SimIo {
     type Stream = Stream;
     type Timer = SimTimer;
@@ -91,8 +80,9 @@ impl Io for SimIo {
 
     async fn connect(&self, address: SocketAddr) -> io::Result<Stream> {
         let dial = self.net.borrow_mut().dial(self.process, address);
-        let dialing = Dialing { net: self.net.clone(), dial };
-        let connection = poll_fn(|cx| self.net.borrow_mut().poll_dial(dialing.dial, cx.waker())).await?;
+        // Cancels a pending dial when this future is dropped.
+        let _cancel = DropGuard::new(dial, |dial| self.net.borrow_mut().cancel_dial(dial));
+        let connection = poll_fn(|cx| self.net.borrow_mut().poll_dial(dial, cx.waker())).await?;
         Ok(Stream { net: self.net.clone(), connection })
     }
 

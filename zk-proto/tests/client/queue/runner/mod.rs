@@ -11,6 +11,7 @@ mod handlers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    mem::DropGuard,
     ops::Range,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -87,12 +88,6 @@ impl Log {
     }
 
     async fn run(&self, job: i32, key: &str, plan: &Plan) -> Result<(), &'static str> {
-        struct Running<'a>(&'a Log, i32);
-        impl Drop for Running<'_> {
-            fn drop(&mut self) {
-                self.0.runs().running.remove(&self.1);
-            }
-        }
         let (time, succeeds) = {
             let runs = &mut *self.runs();
             runs.overlaps += usize::from(!runs.running.insert(job));
@@ -101,7 +96,7 @@ impl Log {
             starts.push(Instant::now());
             plan(job, starts.len() - 1)
         };
-        let _running = Running(self, job);
+        let _running = DropGuard::new((), |()| _ = self.runs().running.remove(&job));
         if !time.is_zero() {
             sleep(time).await;
         }

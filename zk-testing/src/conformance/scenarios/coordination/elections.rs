@@ -2,6 +2,7 @@
 
 use std::{
     future::pending,
+    mem::DropGuard,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -133,21 +134,13 @@ pub async fn a_candidate_without_permission_is_refused_and_enters_when_it_has_it
     }
 }
 
-struct DropFlag(Arc<AtomicBool>);
-
-impl Drop for DropFlag {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Release);
-    }
-}
-
 pub async fn work_ends_with_its_term_and_the_term_with_its_work(context: TestContext) {
     let client = context.client().await;
     let operator = context.client().await;
     let candidate = campaign(&client, "/elections/work", "a");
     let term = wait_for_term(&candidate).await;
     let is_dropped = Arc::new(AtomicBool::new(false));
-    let drop_flag = DropFlag(is_dropped.clone());
+    let drop_flag = DropGuard::new(is_dropped.clone(), |flag| flag.store(true, Ordering::Release));
 
     let mut leading = Box::pin(candidate.lead(|_| async move {
         let _drop_flag = drop_flag;
