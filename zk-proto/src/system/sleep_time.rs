@@ -78,10 +78,10 @@ impl Reading {
 fn time_with_sleep() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
 
-    #[cfg(target_vendor = "apple")]
-    const COUNTS_SLEEP: ClockId = ClockId::Monotonic;
-    #[cfg(not(target_vendor = "apple"))]
-    const COUNTS_SLEEP: ClockId = ClockId::Boottime;
+    const COUNTS_SLEEP: ClockId = cfg_select! {
+        target_vendor = "apple" => ClockId::Monotonic,
+        _ => ClockId::Boottime,
+    };
 
     clock_gettime(COUNTS_SLEEP).try_into().unwrap_or_default()
 }
