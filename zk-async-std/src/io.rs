@@ -413,7 +413,7 @@ mod tests {
             let io = AsyncStdIo::new();
             let mut timer = io.timer();
             let soon = io.now() + Duration::from_millis(20);
-            let late = io.now() + Duration::from_secs(3600);
+            let late = io.now() + Duration::from_hours(1);
 
             let first_poll = poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, late))).await;
             wait(&io, &mut timer, soon).await;
@@ -431,7 +431,7 @@ mod tests {
             let io = AsyncStdIo::new();
             let mut timer = io.timer();
             let mut other = io.timer();
-            let last = io.now() + Duration::from_secs(3600);
+            let last = io.now() + Duration::from_hours(1);
             let first = loop {
                 let first = io.now() + Duration::from_millis(10);
                 if poll_fn(|cx| Poll::Ready(io.poll_timer(&mut timer, cx, first))).await.is_pending() {

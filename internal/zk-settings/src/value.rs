@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// 24 days: the protocol counts milliseconds in an `i32`, which overflows on the 25th day.
-const MAX_DURATION: Duration = Duration::from_secs(24 * 24 * 3600);
+const MAX_DURATION: Duration = Duration::from_hours(24 * 24);
 
 /// About 30,000 years. Adding a much longer time to a clock's reading would overflow. Not part of
 /// the API.

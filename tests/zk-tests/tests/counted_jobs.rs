@@ -35,7 +35,7 @@ const QUEUE: &str = "/jobs";
 const COUNTER: &str = "/done";
 
 /// The longest time for all jobs. Most of it is for a loaded machine.
-const RUN_LIMIT: Duration = Duration::from_secs(600);
+const RUN_LIMIT: Duration = Duration::from_mins(10);
 
 /// The environment of a worker: its connect string, and the name of its [`Finish`].
 const SERVERS_VARIABLE: &str = "ZK_TEST_WORKER_SERVERS";

@@ -124,7 +124,7 @@ fn connect_error_includes_the_connector_error() -> TestResult {
 #[test]
 fn a_panic_of_the_connector_fails_the_attempt_at_once() -> TestResult {
     let connector = Connector::new(|_, _| panic!("deliberate panic of a connector"));
-    let builder = zk_blocking::builder("zk1.not-known-here")?.link_timeout(Duration::from_secs(3600)).fail_fast();
+    let builder = zk_blocking::builder("zk1.not-known-here")?.link_timeout(Duration::from_hours(1)).fail_fast();
 
     let error = wait_or_panic(builder.with_runtime(connector).connect()).unwrap_err();
 

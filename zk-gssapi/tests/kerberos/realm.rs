@@ -30,7 +30,7 @@ const OTHER_SERVICE: &str = "zookeeper/elsewhere";
 const DEFAULT_CACHE: &str = "users-cache";
 const DEFAULT_KEYTAB: &str = "default-keytab";
 
-pub(crate) const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const HOUR: Duration = Duration::from_hours(1);
 pub(crate) const MINUTE: Duration = Duration::from_secs(60);
 /// The lifetime of the tickets of `short`.
 pub(crate) const SHORT_LIFETIME: Duration = Duration::from_secs(4);

@@ -94,7 +94,7 @@ fn run_timers(timers: &Receiver<(Instant, TimerWaker)>) {
         let now = Instant::now();
         let next = waiting.first_key_value().map(|((deadline, _), _)| deadline.saturating_duration_since(now));
         // Without a timer, any long timeout will do, because a new timer ends the wait.
-        match timers.recv_timeout(next.unwrap_or(Duration::from_secs(3600))) {
+        match timers.recv_timeout(next.unwrap_or(Duration::from_hours(1))) {
             Ok((deadline, waker)) => {
                 last_id += 1;
                 waiting.insert((deadline, last_id), waker);

@@ -125,7 +125,7 @@ fn delayed_replies_come_late_and_in_order() {
 #[test]
 fn a_cut_does_not_wait_for_delayed_replies() {
     let (server, mut client) = connected();
-    server.delay_replies(Duration::from_secs(3600));
+    server.delay_replies(Duration::from_hours(1));
     client.send(OpCode::Create, &create_request("/a", "", CreateMode::Persistent));
     // Once the node exists, the server has applied the create, and only its reply is outstanding.
     while server.get("/a").is_none() {

@@ -171,7 +171,7 @@ fn a_process_with_a_shared_server() {
     // test harness has begun.
     println!("\nserver {} {}", server.process_id().expect("it runs"), server.address());
     if std::env::var("ZK_TESTING_THEN").is_ok_and(|then| then == "wait") {
-        thread::sleep(Duration::from_secs(600));
+        thread::sleep(Duration::from_mins(10));
     }
 }
 

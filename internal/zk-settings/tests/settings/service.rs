@@ -27,7 +27,7 @@ use crate::support::{Directory, child_test_command, is_child_process, run};
 /// for a busy machine.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(8);
 /// After this time, a service is killed, so that a test fails instead of hanging.
-const LIFETIME: Duration = Duration::from_secs(120);
+const LIFETIME: Duration = Duration::from_mins(2);
 /// Precedes the error of the example's `main` in the output.
 const ERROR_PREFIX: &str = "main has failed: ";
 

@@ -45,7 +45,7 @@ pub(crate) struct Plan {
 impl Default for Plan {
     fn default() -> Self {
         Self {
-            duration: Duration::from_secs(600),
+            duration: Duration::from_mins(10),
             seed: 1,
             servers: 3,
             adapters: Adapter::ALL.to_vec(),

@@ -21,7 +21,7 @@ use super::schedule::FaultSchedule;
 use super::testbed::Testbed;
 
 /// How long the servers may take to recover after the last fault.
-const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+const RECOVERY_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long clients continue to work after that.
 const QUIET_TIME: Duration = Duration::from_secs(3);
 /// How long clients may take to finish their operations after that.

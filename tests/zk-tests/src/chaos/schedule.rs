@@ -16,7 +16,7 @@ use super::history::{Time, now, seconds};
 use super::testbed::Testbed;
 
 /// How long servers may take to elect a leader again, on a busy machine.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(120);
+const ELECTION_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// A fault from its beginning to its end.
 pub(crate) struct FaultPeriod {

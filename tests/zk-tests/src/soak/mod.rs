@@ -45,7 +45,7 @@ impl Args {
     fn from_env() -> Result<Self, String> {
         let mut words = env::args().skip(1).peekable();
         let mut args =
-            Self { duration: Duration::from_secs(30 * 60), round: Duration::from_secs(5), real: false, leak: None };
+            Self { duration: Duration::from_mins(30), round: Duration::from_secs(5), real: false, leak: None };
         let number = |value: &str| parse_in_range(value, 1_u64, 1_000_000);
         while let Some(flag) = words.next() {
             let value = words.next_if(|word| !word.starts_with("--")).unwrap_or_default();

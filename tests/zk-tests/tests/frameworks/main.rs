@@ -22,7 +22,7 @@ use zk_tests::fleet::{Process, this_test, wait_for_end_of_input};
 const EXAMPLE_VARIABLE: &str = "ZK_TEST_IS_EXAMPLE";
 
 /// Longer than a test, so that a session ends only if the example closes it or the test expires it.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
+const SESSION_TIMEOUT: Duration = Duration::from_hours(1);
 
 /// In the example's process, runs its `main` and exits.
 fn run_if_example(main: fn() -> Result<(), Box<dyn Error>>) {

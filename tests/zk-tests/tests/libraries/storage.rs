@@ -126,7 +126,7 @@ fn write_every_record_kind(server: &Server) -> SessionId {
     client.create("/config/n-", b"1").sequential().wait().unwrap();
     client.create("/container", b"").container().wait().unwrap();
     client.create("/container/child", b"").wait().unwrap();
-    client.create("/brief", b"").ttl(Duration::from_secs(3600)).wait().unwrap();
+    client.create("/brief", b"").ttl(Duration::from_hours(1)).wait().unwrap();
     // Refused writes are logged too: this create, and the second multi.
     client.create("/config/db", b"").wait().unwrap_err();
     let multi = client.multi().check("/config/db", 1).create("/config/m", b"m").set_data("/config/m", b"n", 0);

@@ -432,7 +432,7 @@ fn words_that_the_server_does_not_allow_are_listed() {
 
 #[test]
 fn certificates_that_expire_soon_are_reported() {
-    const DAY: Duration = Duration::from_secs(86_400);
+    const DAY: Duration = Duration::from_hours(24);
     let authority = Authority::new("an authority");
     let ca = temp_file("doctor-ca.pem", authority.pem().as_bytes());
     for (days, severity) in [(5, Some("problem")), (20, Some("risk")), (100, None)] {

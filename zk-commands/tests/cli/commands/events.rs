@@ -300,7 +300,7 @@ fn a_wait_that_times_out_exits_with_124() {
 #[track_caller]
 fn assert_state_is_unknown(arguments: &str, cause: &str, disturb: impl Fn(&TestServer, &Zk)) {
     let stderr = with_growing_timeout(|timeout| {
-        let server = TestServer::builder().max_session_timeout(Duration::from_secs(120)).start().unwrap();
+        let server = TestServer::builder().max_session_timeout(Duration::from_mins(2)).start().unwrap();
         let zk = Zk::on(server.connect_string());
         zk.ok("create /a x");
         // With this session timeout, no heartbeat reveals a lost reply before the time is up.

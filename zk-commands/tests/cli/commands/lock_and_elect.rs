@@ -178,7 +178,7 @@ fn commands_end_when_a_changed_password_ends_the_client() {
     let server = zk_testing::ensemble::Builder::new()
         .system_property("java.security.auth.login.config", write_jaas_file("first"))
         .property("authProvider.1", "org.apache.zookeeper.server.auth.SASLAuthenticationProvider")
-        .max_session_timeout(Duration::from_secs(600));
+        .max_session_timeout(Duration::from_mins(10));
     let server = server.start().unwrap();
     let zk = Zk::on(server.connect_string());
     // Only the refused password may end the commands. The long session timeout and

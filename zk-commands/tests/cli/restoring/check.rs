@@ -287,7 +287,7 @@ pub(super) fn start_from(server: &Server, copy: &str) -> std::io::Result<Zk> {
     fs::remove_dir_all(&target).unwrap();
     assert!(isolated_command("cp").args(["-R", copy]).arg(target).status().unwrap().success());
     server.start_again()?;
-    server.wait_ready(Duration::from_secs(120))?;
+    server.wait_ready(Duration::from_mins(2))?;
     Ok(Zk::on(server.connect_string()))
 }
 

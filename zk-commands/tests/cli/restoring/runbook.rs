@@ -12,7 +12,7 @@ use crate::{
 };
 
 const RUNBOOK: &str = include_str!("../../../../docs/backups.md");
-const TIME_LIMIT: Duration = Duration::from_secs(120);
+const TIME_LIMIT: Duration = Duration::from_mins(2);
 /// A `dataLogDir`, relative to the server's own folder.
 const LOG_DIR: &str = "./transactions";
 

@@ -169,7 +169,7 @@ fn kerberos_uses_the_keytab_or_the_cache_of_jaas() {
     use zk_testing::ensemble::{Builder, Kdc};
 
     let kdc = Kdc::start().unwrap();
-    ["bob", "ann", "zk/localhost"].iter().for_each(|name| kdc.add(name, Duration::from_secs(3600)).unwrap());
+    ["bob", "ann", "zk/localhost"].iter().for_each(|name| kdc.add(name, Duration::from_hours(1)).unwrap());
     let keytab = kdc.keytab("all.keytab", &["ann", "bob", "zk/localhost"]).unwrap();
     let server = Builder::new().kerberos(&kdc, "zk/localhost", &keytab).required_sasl().start().unwrap();
 

@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[track_caller]
 fn assert_incomplete(closed: Result<(), Error>) {

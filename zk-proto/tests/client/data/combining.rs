@@ -250,7 +250,7 @@ async fn run_round(caller: &Caller, round: Vec<Call>, spacing: Duration) -> Vec<
     let mut tasks = Vec::new();
     for call in round {
         let future = caller(call);
-        let limit = call.dropped_after.unwrap_or(Duration::from_secs(3_600));
+        let limit = call.dropped_after.unwrap_or(Duration::from_hours(1));
         tasks.push((call, tokio::spawn(timeout(limit, future))));
         if !spacing.is_zero() {
             sleep(spacing).await;

@@ -100,7 +100,7 @@ fn a_pinned_update_is_applied_at_most_once_whatever_the_fault() {
 
         let result = append(&client, Recipe::SharedValue).await;
 
-        sleep(Duration::from_secs(120)).await;
+        sleep(Duration::from_mins(2)).await;
         let data = cluster.get("/v").unwrap().0.unwrap();
         match result {
             Ok(()) => assert_eq!(data, "+"),

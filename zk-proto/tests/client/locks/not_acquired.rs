@@ -3,7 +3,7 @@
 use crate::prelude::*;
 
 const LIMIT: Duration = Duration::from_secs(2);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// One handle of each recipe that has such a call.
 struct Recipes {

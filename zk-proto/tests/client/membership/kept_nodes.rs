@@ -5,7 +5,7 @@ use zk_proto::recipes::discovery::{Discovery, ServiceInstance};
 use crate::prelude::*;
 
 /// The modes whose nodes have no owner.
-const PERSISTENT_MODES: [KeptMode; 2] = [KeptMode::Persistent, KeptMode::Ttl(Duration::from_secs(3_000))];
+const PERSISTENT_MODES: [KeptMode; 2] = [KeptMode::Persistent, KeptMode::Ttl(Duration::from_mins(50))];
 
 async fn keep(client: &Client, mode: KeptMode) -> Kept {
     let kept = KeptNode::new(client, "/node").unwrap().mode(mode).data("ours").keep();

@@ -5,7 +5,7 @@ use zk_proto::recipes::discovery::{Discovery, ServiceInstance};
 use crate::prelude::*;
 
 const PATH: &str = "/a/db/us";
-const MODES: [KeptMode; 3] = [KeptMode::Ephemeral, KeptMode::Persistent, KeptMode::Ttl(Duration::from_secs(3_000))];
+const MODES: [KeptMode; 3] = [KeptMode::Ephemeral, KeptMode::Persistent, KeptMode::Ttl(Duration::from_mins(50))];
 const NODE_EXISTS: ErrorKind = ErrorKind::Server(ErrorCode::NodeExists);
 
 fn keep(client: &Client, mode: KeptMode, data: &str) -> Kept {

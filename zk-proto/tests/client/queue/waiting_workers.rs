@@ -36,7 +36,7 @@ use crate::support::cluster::{ROUND_TRIP, child_count, request_count, sleep_secs
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Longer than any test.
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The shortest time from a put to its delivery. Requests arrive at once, and everything that the
 /// server sends takes a whole `ROUND_TRIP`. The worker waits for four such messages: the watch

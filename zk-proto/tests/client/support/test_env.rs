@@ -37,7 +37,7 @@ use super::{
 pub(crate) use super::network::server::{Backup, Fault, Lost, Request};
 
 /// A script that needs more virtual time than this is considered hung.
-const TIME_LIMIT: Duration = Duration::from_secs(3_600);
+const TIME_LIMIT: Duration = Duration::from_hours(1);
 /// More iterations than this without becoming idle are considered a busy loop.
 const MAX_BUSY_ITERATIONS: u32 = 20_000;
 

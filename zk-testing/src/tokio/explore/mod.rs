@@ -28,10 +28,10 @@ use super::{
 };
 use crate::Rng;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The time limit of the first run, which lets a test sleep for a day.
-const FIRST_TIME_LIMIT: Duration = Duration::from_secs(25 * 3600);
+const FIRST_TIME_LIMIT: Duration = Duration::from_hours(25);
 
 /// The first run may have at most this many fault points, because exploring more would take days.
 /// [`Explorer::time_limit`] lists all limits.
@@ -40,7 +40,7 @@ const FAULT_POINT_LIMIT: usize = 8_000;
 /// How much CPU time a run may use without sending a request.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
 /// Replaces `STALL_LIMIT` if the user has set `Explorer::time_limit`.
-const LONG_STALL_LIMIT: Duration = Duration::from_secs(300);
+const LONG_STALL_LIMIT: Duration = Duration::from_mins(5);
 
 /// Runs a test once without faults, and then once for each request of its clients and each
 /// [`Fault`] but `Outage`. Each run has a new [`Cluster`], and a new runtime with a paused clock.

@@ -11,7 +11,7 @@ use zk_testing::{
 use crate::memory_random::server_pair::ServerPair;
 
 /// Longer than any run, so that nothing expires and no container is deleted.
-const FOREVER: Duration = Duration::from_secs(86_400);
+const FOREVER: Duration = Duration::from_hours(24);
 
 /// The tick of [`Settings::EdgeCases`]. A session timeout is at least two ticks, so no session
 /// expires within 40 s.

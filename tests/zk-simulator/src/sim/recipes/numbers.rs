@@ -280,7 +280,7 @@ impl Worker<NumberScript> {
         let delta = self.choose(&[1, 2, 3]);
         let record = &self.shared.numbers[CONCURRENT_INDEX];
         // Sometimes cancel the addition early. An hour stands for no limit.
-        let limit = if self.once_in(5) { self.random_millis(0, 30) } else { Duration::from_secs(3_600) };
+        let limit = if self.once_in(5) { self.random_millis(0, 30) } else { Duration::from_hours(1) };
         record.borrow_mut().maybe_applied += delta;
         let scope = self.call_scope(&[NUMBERS[CONCURRENT_INDEX].path]);
         // `None` means that the addition was cancelled.

@@ -24,7 +24,7 @@ const LEASES: [&str; 2] = ["/leases/a", "/leases/b"];
 const MAX_SKEW: Duration = Duration::from_secs(2);
 
 /// The time of day when runs begin: an hour past midnight, so that no clock shows the day before.
-const RUN_START: Duration = MIDNIGHT.saturating_add(Duration::from_secs(3_600));
+const RUN_START: Duration = MIDNIGHT.saturating_add(Duration::from_hours(1));
 
 /// The start of the day on which all runs take place, as time since the Unix epoch.
 /// It is 9 September 2001, but any day would do.

@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// A script that takes longer is reported as hung.
-const TIME_LIMIT: Duration = Duration::from_secs(600);
+const TIME_LIMIT: Duration = Duration::from_mins(10);
 
 /// The simulated time between checks whether the script has ended.
 const STEP: Duration = Duration::from_millis(100);

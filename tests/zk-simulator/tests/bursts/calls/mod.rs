@@ -36,7 +36,7 @@ enum Expected {
 }
 
 /// A time limit that no call reaches.
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 pub(crate) fn rows() -> Vec<Row> {
     let mut table = Table(Vec::new());

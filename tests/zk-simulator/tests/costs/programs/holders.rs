@@ -17,7 +17,7 @@ use super::locks::{repeat_on_contenders, work_and_check_guard};
 use crate::run::{Fallible, Run, ensure};
 
 /// Long enough for all other contenders to finish, even if the server's disk is slow.
-const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(120);
+const ACQUIRE_TIMEOUT: Duration = Duration::from_mins(2);
 
 const FAULT_DELAY_MS: usize = 102;
 /// An earlier fault, for a program whose clients make a single call.

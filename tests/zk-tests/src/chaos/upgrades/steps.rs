@@ -20,9 +20,9 @@ use crate::chaos::run::{check_processes_alive, conclude, finish};
 use crate::chaos::testbed::{ClientProcess, Testbed};
 
 /// How long an election may take. A server of 3.4 that misses a vote backs off for up to a minute.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(180);
+const ELECTION_TIMEOUT: Duration = Duration::from_mins(3);
 /// How long the work of a step may take. It needs some ten seconds on an idle machine.
-const WORK_TIMEOUT: Duration = Duration::from_secs(180);
+const WORK_TIMEOUT: Duration = Duration::from_mins(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A server writes a snapshot after at most this many transactions, which take a few seconds.
 const SNAP_COUNT: u32 = 600;

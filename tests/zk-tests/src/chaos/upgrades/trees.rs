@@ -16,7 +16,7 @@ const SERVER_NODES: &str = "/zookeeper";
 /// A node that is written to learn the current zxid.
 const MARKER: &str = "/chaos";
 /// How long to try. This includes the expiry of the paused clients' sessions, and an election.
-const READ_TIMEOUT: Duration = Duration::from_secs(240);
+const READ_TIMEOUT: Duration = Duration::from_mins(4);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long there must be no transaction before reading is worth an attempt. The leader looks for
 /// empty containers once a second.

@@ -52,7 +52,7 @@ impl Clock {
     }
 
     pub(super) fn now(&self) -> Instant {
-        assert!(self.began.elapsed() < Duration::from_secs(120), "the loop hangs");
+        assert!(self.began.elapsed() < Duration::from_mins(2), "the loop hangs");
         Instant::ORIGIN + self.began.elapsed() + self.skipped.get()
     }
 

@@ -18,7 +18,7 @@ use crate::virtual_server::{self, Stream, StreamBehaviour, VirtualServer};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// The time at which a loop starts, late enough for its clock to go back.
-const START: Duration = Duration::from_secs(3_600);
+const START: Duration = Duration::from_hours(1);
 const READ_BYTES: usize = 4_096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

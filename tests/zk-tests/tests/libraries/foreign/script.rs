@@ -20,13 +20,13 @@ use crate::foreign::command_line::java;
 ///
 /// This only detects a hang, so it must allow for a process that gets little CPU time. The first
 /// wait includes the start of a JVM, which may have to compile its script too.
-pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(300);
+pub(crate) const HANG_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// The session timeout of the foreign clients, and how long a script waits for an event.
 ///
 /// It is long because a client drops its connection if it stalls for two thirds of the timeout,
 /// which no script expects. No test waits this long: `? expire` ends a session at once.
-pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const SESSION_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The steps that every client performs, in this order.
 const STEPS: [&str; 14] = [

@@ -148,7 +148,7 @@ fn curator_recreates_the_node_when_our_session_ends() {
 fn curator_keeps_our_node_with_a_ttl_alive() {
     let (context, client) = context_and_client();
     let curator = context.curator();
-    let kept = KeptNode::new(&client, "/node").unwrap().data("same").ttl(Duration::from_secs(600)).keep();
+    let kept = KeptNode::new(&client, "/node").unwrap().data("same").ttl(Duration::from_mins(10)).keep();
     let created = block_on(kept.established()).unwrap().created;
 
     assert_eq!(curator.request("ttl-node touch /node same"), "yes");

@@ -164,7 +164,7 @@ fn items_are_delayed_for_either_side() {
     let millis = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
     let past = now - Duration::from_secs(9);
     let soon_due = now + Duration::from_millis(300);
-    let late = now + Duration::from_secs(3_600);
+    let late = now + Duration::from_hours(1);
     let queue = DelayQueue::new(&client, "/queue", SystemTime::now).unwrap();
     producer.request("delay open /queue");
     producer.request(&format!("delay put /queue late {}", millis(late)));

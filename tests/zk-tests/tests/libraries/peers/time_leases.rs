@@ -12,7 +12,7 @@ use zk_blocking::{
 
 use super::prelude::*;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn lease(client: &Client, holder: &str) -> TimeLease {
     TimeLease::new(client, "/lease", holder, SystemTime::now).unwrap()

@@ -29,7 +29,7 @@ use self::{
 const LIMIT: Duration = Duration::from_secs(60);
 
 /// So long that no heartbeat can make up for a lost wake-up within [`LIMIT`].
-const SESSION_TIMEOUT: Duration = Duration::from_secs(3600);
+const SESSION_TIMEOUT: Duration = Duration::from_hours(1);
 
 const ENDED: ErrorKind = ErrorKind::Ended { end: End::Closed, sent: Sent::Perhaps };
 

@@ -105,7 +105,7 @@ fn a_silent_pipe_times_out_and_an_empty_pipe_is_an_error() {
         assert_fails(build(configure(&silent.path).pipe_timeout(Duration::from_millis(1))), "did not end within 1ms");
         thread::scope(|scope| {
             scope.spawn(|| empty.write(""));
-            assert_fails(build(configure(&empty.path).pipe_timeout(Duration::from_secs(600))), "the pipe is empty");
+            assert_fails(build(configure(&empty.path).pipe_timeout(Duration::from_mins(10))), "the pipe is empty");
         });
     }
 }
@@ -118,7 +118,7 @@ fn a_pipe_is_read_once_by_build_and_never_blocks_a_connection() {
         replace_by_pipe(&file);
         let from_pipe = thread::scope(|scope| {
             scope.spawn(|| file.write(&contents));
-            configure(&file.path).pipe_timeout(Duration::from_secs(600)).build().unwrap()
+            configure(&file.path).pipe_timeout(Duration::from_mins(10)).build().unwrap()
         });
 
         // Each connection reloads changed files. `from_pipe` never reads the path again.

@@ -35,7 +35,7 @@ fn a_client_from_settings_reports_a_broken_renewal_without_a_reconnect() {
     let authority = Authority::new("an authority");
     let server = TestServer::builder().mutual_tls(&authority.issue(["localhost", "127.0.0.1"]), &authority.pem());
     let server = server.start().unwrap();
-    let old = authority.issue_for(["app"], std::time::Duration::from_secs(3_600));
+    let old = authority.issue_for(["app"], std::time::Duration::from_hours(1));
     let roots = TempFile::new("renewal-roots", authority.pem());
     let certificate = TempFile::new("renewal-certificate", &old.certificates);
     let key = TempFile::new("renewal-key", &old.key);

@@ -22,7 +22,7 @@ use zk_proto::{
 use zk_testing::tokio::Cluster;
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A call that has not begun.

@@ -302,7 +302,7 @@ fn a_client_reaches_a_restarted_ensemble_within_the_session_timeout() {
         let mut outage = Outage::new("a,b,c", timeout_ms);
         outage.configure = |config| config.backoff = Backoff { max: Duration::from_secs(60), ..Backoff::default() };
         for seed in 0..sized(10, 100) {
-            let outage_end = Duration::from_secs(300);
+            let outage_end = Duration::from_mins(5);
             let reconnected_at = outage.reconnect_time(seed, Duration::ZERO, outage_end);
             assert!(
                 reconnected_at <= outage_end + outage.timeout * 3 / 4,

@@ -109,7 +109,7 @@ pub async fn a_dropped_cache_leaves_no_watch(context: TestContext) {
 
 pub async fn a_cache_keeps_its_last_view_when_its_client_ends(context: TestContext) {
     // `close` waits this long for background tasks. A cache must not make it wait.
-    let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
+    let builder = context.builder(&context.servers()).close_timeout(Duration::from_hours(1));
     let client = with_timeout(builder.connect()).await.unwrap();
     client.create("/node", b"last").await.unwrap();
     let cache = NodeCache::new(&client, "/node").unwrap();

@@ -7,7 +7,7 @@ use zk_proto::recipes::{AtomicNumber, LeadOutcome, LeaderLatch, LeadershipLoss, 
 use crate::conformance::{TestContext, poll_once, wait_for_children, wait_for_count, with_timeout};
 
 /// Longer than any scenario may take.
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 pub async fn a_dropped_future_keeps_the_lock_until_the_closure_returns(context: TestContext) {
     let (client, rival) = (context.client().await, context.client().await);

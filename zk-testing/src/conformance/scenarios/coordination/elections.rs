@@ -278,7 +278,7 @@ pub async fn epochs_count_the_terms_without_gaps(context: TestContext) {
 pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
     let witness = context.client().await;
     // If `close` waited for the recipes until this timeout, the scenario would time out first.
-    let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(600));
+    let builder = context.builder(&context.servers()).close_timeout(Duration::from_mins(10));
     let client = with_timeout(builder.connect()).await.unwrap();
     let candidate = campaign(&client, "/elections/closing", "a");
     let observation = LeaderObserver::new(&client, "/elections/closing").unwrap().observe();

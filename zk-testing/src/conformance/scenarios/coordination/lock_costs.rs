@@ -148,7 +148,7 @@ async fn next_holder(waiters: &mut Vec<Waiter>) -> LockGuard {
 async fn wait_until_all_watch(server: &TestServer, clients: &[Client], waiters: &mut [Waiter]) {
     let began = Instant::now();
     loop {
-        assert!(began.elapsed() < Duration::from_secs(120), "unexpected set of watches: {:?}", watched_nodes(server));
+        assert!(began.elapsed() < Duration::from_mins(2), "unexpected set of watches: {:?}", watched_nodes(server));
         for client in clients {
             with_timeout(client.sync("/")).await.unwrap();
         }

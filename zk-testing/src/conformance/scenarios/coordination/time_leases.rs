@@ -16,7 +16,7 @@ use zk_proto::{
 
 use crate::conformance::{TestContext, assert_not_a_value, assert_persistent, losing_replies, with_timeout};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A clock that the scenario sets, in hours.
 #[derive(Clone, Default)]

@@ -197,7 +197,7 @@ pub async fn a_refused_creation_is_a_failure_until_a_retry_succeeds(context: Tes
 
 pub async fn a_kept_node_does_not_delay_the_end_of_its_client(context: TestContext) {
     // `close` waits this long for background tasks. A kept node must not make it wait.
-    let builder = context.builder(&context.servers()).close_timeout(Duration::from_secs(3600));
+    let builder = context.builder(&context.servers()).close_timeout(Duration::from_hours(1));
     let client = context.connect_by(builder).await;
     let other = context.client().await;
     let kept = KeptNode::new(&client, "/end").unwrap().keep();

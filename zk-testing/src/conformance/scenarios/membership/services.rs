@@ -189,7 +189,7 @@ pub async fn an_instance_with_errors_is_only_used_if_it_is_the_last(context: Tes
     wait_for_view(&directory, |view| view.len() == 2).await;
     // Two errors mark an instance as down. `hides_last` decides what happens if all are down:
     // `provider` uses them anyway, while `strict` picks none.
-    let policy = DownPolicy { errors: 2, window: Duration::from_secs(3_600), hides_last: false };
+    let policy = DownPolicy { errors: 2, window: Duration::from_hours(1), hides_last: false };
     let provider = directory.provider(Strategy::RoundRobin).down_policy(policy);
     let strict = directory.provider(Strategy::Random).down_policy(DownPolicy { hides_last: true, ..policy });
 

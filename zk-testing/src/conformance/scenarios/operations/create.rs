@@ -114,7 +114,7 @@ pub async fn invalid_arguments_are_refused_by_name_and_not_sent(context: TestCon
         ErrorKind::Invalid(invalid) => (**invalid).clone(),
         other => panic!("{other:?}"),
     };
-    let day = Duration::from_secs(86_400);
+    let day = Duration::from_hours(24);
 
     for path in ["", "relative", "/a//b", "/a/", "/a/../b", "/nul\0"] {
         let error = client.create(path, b"").await.unwrap_err();

@@ -37,7 +37,7 @@ fn outcome_code<T>(outcome: Result<T, Error>) -> ErrorCode {
     }
 }
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Creates a tree on which every error can be caused. `/own` is ephemeral.
 async fn create_tree(client: &Client) {

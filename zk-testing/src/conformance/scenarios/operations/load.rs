@@ -215,7 +215,7 @@ pub async fn recipes_report_a_list_that_is_too_large(context: TestContext) {
     create_oversized_child_list(&client, "/queue").await;
     // `WorkQueue` lists `/queue/entries`; the other queues list `/queue` itself.
     create_oversized_child_list(&client, "/queue/entries").await;
-    let long_wait = Duration::from_secs(3600);
+    let long_wait = Duration::from_hours(1);
 
     assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().take()).await);
     assert_too_large(with_timeout(WorkQueue::new(&client, "/queue").unwrap().take_timeout(long_wait)).await);

@@ -50,7 +50,7 @@ pub async fn a_multi_applies_all_its_operations(context: TestContext) {
 
 pub async fn containers_and_nodes_with_ttl_can_be_made_in_a_multi(context: TestContext) {
     let client = context.client().await;
-    let ttl = Duration::from_secs(3600);
+    let ttl = Duration::from_hours(1);
 
     let results = client
         .multi()

@@ -117,7 +117,7 @@ pub(super) async fn newer_modes(round: &Round) -> Verdict {
     ensure_path(&round.actor, &round.path, None).await?;
     let results = [
         round.actor.create(&container, b"").mode(CreateMode::Container).await,
-        round.actor.create(&with_ttl, b"").ttl(Duration::from_secs(86_400)).await,
+        round.actor.create(&with_ttl, b"").ttl(Duration::from_hours(24)).await,
     ];
     round.linger().await?;
     for (path, result) in [container, with_ttl].into_iter().zip(results) {

@@ -10,7 +10,7 @@ use zk_proto::recipes::{
 use super::round::{Round, Verdict, check_equal};
 
 /// Longer than any run.
-const LEASE_TIME: Duration = Duration::from_secs(86_400);
+const LEASE_TIME: Duration = Duration::from_hours(24);
 
 pub(super) async fn lock(round: &Round) -> Verdict {
     let guard = Lock::new(&round.actor, &round.path)?.acquire().await?;

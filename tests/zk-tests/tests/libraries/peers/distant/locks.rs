@@ -187,7 +187,7 @@ fn a_time_lease_goes_to_one_side() {
     };
     let obtain = |client: &Client, path: &str| {
         let lease = TimeLease::new(client, path, "ours", SystemTime::now).unwrap();
-        block_on(lease.obtain_now(Duration::from_secs(3600)).or_none()).unwrap().is_some()
+        block_on(lease.obtain_now(Duration::from_hours(1)).or_none()).unwrap().is_some()
     };
     with_each_side_distant(Library::Kazoo, |run| {
         let next = AtomicUsize::new(0);
