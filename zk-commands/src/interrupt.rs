@@ -29,7 +29,7 @@ use crate::{
 /// The exit code that shells show for a process that was ended by Ctrl-C.
 const INTERRUPTED_EXIT_CODE: u8 = 130;
 
-static STATE: Mutex<State> = Mutex::new(State {
+static STATE: Mutex<InterruptState> = Mutex::new(InterruptState {
     is_process_ending: false,
     ctrl_c_ends_only_command: false,
     is_command_interrupted: false,
@@ -39,7 +39,7 @@ static STATE: Mutex<State> = Mutex::new(State {
     waker: None,
 });
 
-struct State {
+struct InterruptState {
     /// A signal is about to end the process.
     is_process_ending: bool,
     /// Set in `zk shell`, except while it waits for a script's next line.
@@ -56,7 +56,7 @@ struct State {
     waker: Option<Waker>,
 }
 
-fn state() -> MutexGuard<'static, State> {
+fn state() -> MutexGuard<'static, InterruptState> {
     STATE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -131,7 +131,7 @@ fn handle_interrupt(interrupt: Interrupt, json: bool) {
 }
 
 /// Changes the state, and lets [`wait`] see the change.
-fn update_and_wake(change: impl FnOnce(&mut State)) {
+fn update_and_wake(change: impl FnOnce(&mut InterruptState)) {
     let mut state = state();
     change(&mut state);
     let waker = state.waker.take();

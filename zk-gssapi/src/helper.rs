@@ -29,7 +29,7 @@ impl Helper {
     /// Queues `job`, and returns a future of its result: `None` when no thread could be created, or
     /// the job has panicked. Dropping the future before the job has started cancels the job.
     pub(crate) fn run<T: Send + 'static>(self: &Arc<Self>, job: impl FnOnce() -> T + Send + 'static) -> JobFuture<T> {
-        let slot = Arc::new(Mutex::new(State::Pending(None)));
+        let slot = Arc::new(Mutex::new(JobState::Pending(None)));
         let promise = Promise(slot.clone());
         let mut queue = lock(&self.queue);
         queue.jobs.push_back(Box::new(move || {
@@ -69,9 +69,9 @@ impl Helper {
 }
 
 /// Passes a job's result from its `Promise` to its `JobFuture`.
-type Slot<T> = Mutex<State<T>>;
+type Slot<T> = Mutex<JobState<T>>;
 
-enum State<T> {
+enum JobState<T> {
     Pending(Option<Waker>),
     /// `None` if the job gave no result, or if the future has already returned it.
     Done(Option<T>),
@@ -84,11 +84,11 @@ impl<T> Future for JobFuture<T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         match &mut *lock(&self.0) {
-            State::Pending(waker) => {
+            JobState::Pending(waker) => {
                 *waker = Some(cx.waker().clone());
                 Poll::Pending
             }
-            State::Done(result) => Poll::Ready(result.take()),
+            JobState::Done(result) => Poll::Ready(result.take()),
         }
     }
 }
@@ -103,9 +103,9 @@ impl<T> Promise<T> {
 
     fn complete(&self, result: Option<T>) {
         let mut state = lock(&self.0);
-        if let State::Pending(waker) = &mut *state {
+        if let JobState::Pending(waker) = &mut *state {
             let waker = waker.take();
-            *state = State::Done(result);
+            *state = JobState::Done(result);
             drop(state);
             if let Some(waker) = waker {
                 waker.wake();

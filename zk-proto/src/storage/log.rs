@@ -23,11 +23,11 @@ const END_MARK: u8 = b'B';
 #[derive(Debug, Default)]
 pub struct LogDecoder {
     offset: u64,
-    state: State,
+    state: LogState,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
+enum LogState {
     #[default]
     Header,
     Records,
@@ -64,19 +64,19 @@ impl LogDecoder {
     /// When this is not a log, or the beginning of the next record cannot be found. `input` then
     /// stays as it is.
     pub fn decode(&mut self, input: &mut BytesMut) -> Result<Option<LogItem>, StorageError> {
-        if self.state == State::Header {
+        if self.state == LogState::Header {
             if !take_header(input, MAGIC, "transaction log")? {
                 return Ok(None);
             }
             self.offset += FileHeader::MIN_BYTES as u64;
-            self.state = State::Records;
+            self.state = LogState::Records;
         }
-        if self.state == State::Records
+        if self.state == LogState::Records
             && let Some(item) = self.take_record(input)?
         {
             return Ok(Some(item));
         }
-        if self.state == State::Padding {
+        if self.state == LogState::Padding {
             self.take_padding(input)?;
         }
         Ok(None)
@@ -90,15 +90,15 @@ impl LogDecoder {
     /// or has crashed. Servers drop such a record, and have not confirmed it to any client.
     pub fn finish(&self, rest: &[u8]) -> Result<(), StorageError> {
         let inside = match self.state {
-            State::Header => "header",
-            State::Records | State::Padding if rest.iter().all(|byte| *byte == 0) => return Ok(()),
-            State::Records | State::Padding => "record",
+            LogState::Header => "header",
+            LogState::Records | LogState::Padding if rest.iter().all(|byte| *byte == 0) => return Ok(()),
+            LogState::Records | LogState::Padding => "record",
         };
         Err(self.error(StorageErrorKind::Truncated { inside }))
     }
 
     /// Takes one record. Returns `None` if that needs more input, or if the records have ended. At
-    /// their end, enters `State::Padding`.
+    /// their end, enters `LogState::Padding`.
     fn take_record(&mut self, input: &mut BytesMut) -> Result<Option<LogItem>, StorageError> {
         let Some(mut prefix) = input.get(..PREFIX_BYTES) else { return Ok(None) };
         let checksum = prefix.get_i64();
@@ -106,7 +106,7 @@ impl LogDecoder {
         let start = self.offset;
         let damaged = |kind| Ok(Some(LogItem::Damaged(StorageError { offset: start, kind })));
         if claimed_len == 0 {
-            self.state = State::Padding;
+            self.state = LogState::Padding;
             if checksum == 0 {
                 return Ok(None);
             }
@@ -126,7 +126,7 @@ impl LogDecoder {
         bytes.advance(PREFIX_BYTES);
         if bytes.last() != Some(&END_MARK) {
             // For servers, the log ends here.
-            self.state = State::Padding;
+            self.state = LogState::Padding;
             return damaged(StorageErrorKind::EndMark);
         }
         bytes.truncate(len);

@@ -43,11 +43,11 @@ set a handler with the crate `ctrlc`."
 #[derive(Debug)]
 pub struct StopSignal {
     exit: fn(i32) -> !,
-    state: Mutex<State>,
+    state: Mutex<ListenerState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct ListenerState {
     is_listening: bool,
     first_signal: Option<Instant>,
     /// The wakers of the pending futures, by their keys.
@@ -58,7 +58,7 @@ struct State {
 impl StopSignal {
     /// Returns a listener that has installed nothing yet. A second signal calls `exit`.
     pub const fn new(exit: fn(i32) -> !) -> Self {
-        let state = State { is_listening: false, first_signal: None, wakers: BTreeMap::new(), next_key: 0 };
+        let state = ListenerState { is_listening: false, first_signal: None, wakers: BTreeMap::new(), next_key: 0 };
         Self { exit, state: Mutex::new(state) }
     }
 
@@ -111,7 +111,7 @@ impl StopSignal {
         wakers.into_values().for_each(Waker::wake);
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, ListenerState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

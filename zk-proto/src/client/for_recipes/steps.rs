@@ -26,7 +26,7 @@ impl Client {
         let mut guarded = pin!(guarded);
         let shared = &self.session_ref.shared;
         let output = poll_fn(|cx| {
-            let step = Step::begin(shared);
+            let step = StepGuard::begin(shared);
             let polled = guarded.as_mut().poll(cx);
             // A second poll finds the loss, so the work's destructors also run within the step.
             if polled.is_pending() && step.is_client_closing() { guarded.as_mut().poll(cx) } else { polled }
@@ -86,12 +86,12 @@ impl Client {
     }
 }
 
-struct Step<'a> {
+struct StepGuard<'a> {
     shared: &'a Shared,
     thread: ThreadId,
 }
 
-impl<'a> Step<'a> {
+impl<'a> StepGuard<'a> {
     fn begin(shared: &'a Shared) -> Self {
         let thread = thread_id();
         shared.lock().recipes.steps.push(thread);
@@ -103,7 +103,7 @@ impl<'a> Step<'a> {
     }
 }
 
-impl Drop for Step<'_> {
+impl Drop for StepGuard<'_> {
     fn drop(&mut self) {
         self.shared.with(|state, wakes| {
             // The step is missing if it has itself waited for the close.

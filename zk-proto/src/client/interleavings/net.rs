@@ -17,12 +17,12 @@ use crate::{Instant, client::Io};
 /// The network between a driver and a server.
 #[derive(Default)]
 pub(super) struct Net {
-    state: Mutex<State>,
+    state: Mutex<NetState>,
     changed: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct NetState {
     /// Connections that the driver has opened, and the server has not accepted yet.
     incoming: VecDeque<Arc<Connection>>,
     is_over: bool,

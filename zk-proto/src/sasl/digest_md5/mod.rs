@@ -89,7 +89,7 @@ impl fmt::Debug for DigestMd5 {
 
 impl Factory for DigestMd5 {
     fn start(&self, _: &Server, nonce: [u8; 16]) -> Box<dyn Mechanism> {
-        Box::new(Exchange { login: self.clone(), nonce, state: State::Initial })
+        Box::new(Exchange { login: self.clone(), nonce, state: ExchangeState::Initial })
     }
 }
 
@@ -155,10 +155,10 @@ impl Challenge {
 struct Exchange {
     login: DigestMd5,
     nonce: [u8; 16],
-    state: State,
+    state: ExchangeState,
 }
 
-enum State {
+enum ExchangeState {
     Initial,
     AwaitingChallenge,
     /// Holds the expected value of the server's `rspauth`.
@@ -168,12 +168,12 @@ enum State {
 
 impl Mechanism for Exchange {
     fn step(&mut self, token: Option<Bytes>) -> Step {
-        let outcome = match (core::mem::replace(&mut self.state, State::Finished), token) {
+        let outcome = match (core::mem::replace(&mut self.state, ExchangeState::Finished), token) {
             // The server only answers requests, so an empty token asks for its challenge.
-            (State::Initial, None) => Ok((Step::Send(Bytes::new()), State::AwaitingChallenge)),
-            (State::AwaitingChallenge, Some(challenge)) => self.respond(&challenge),
-            (State::AwaitingProof(expected), Some(proof)) => {
-                verify_server_proof(&expected, &proof).map(|()| (Step::Done, State::Finished))
+            (ExchangeState::Initial, None) => Ok((Step::Send(Bytes::new()), ExchangeState::AwaitingChallenge)),
+            (ExchangeState::AwaitingChallenge, Some(challenge)) => self.respond(&challenge),
+            (ExchangeState::AwaitingProof(expected), Some(proof)) => {
+                verify_server_proof(&expected, &proof).map(|()| (Step::Done, ExchangeState::Finished))
             }
             _ => Err("a token that is not due".into()),
         };
@@ -188,7 +188,7 @@ impl Mechanism for Exchange {
 }
 
 impl Exchange {
-    fn respond(&self, token: &[u8]) -> Result<(Step, State), Reason> {
+    fn respond(&self, token: &[u8]) -> Result<(Step, ExchangeState), Reason> {
         let challenge = Challenge::parse(token)?;
         let Some(configured_realm) = &self.login.realm else {
             let first_offered = challenge.realms.first().map(Vec::as_slice);
@@ -204,7 +204,7 @@ impl Exchange {
     }
 
     /// Builds the RFC's `digest-response`. `quote` appends one directive as `name="value",`.
-    fn build_response(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, State), Reason> {
+    fn build_response(&self, challenge: &Challenge, realm: Option<&[u8]>) -> Result<(Step, ExchangeState), Reason> {
         let login = &self.login;
         let cnonce = hex(&self.nonce);
         let uri = format!("{}/{}", login.service, login.host);
@@ -234,7 +234,7 @@ impl Exchange {
         response.extend_from_slice(b"maxbuf=65536,response=");
         response.extend_from_slice(&proof.response());
         response.extend_from_slice(b",qop=auth");
-        Ok((Step::Send(response.into()), State::AwaitingProof(proof.rspauth())))
+        Ok((Step::Send(response.into()), ExchangeState::AwaitingProof(proof.rspauth())))
     }
 }
 

@@ -26,7 +26,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Relay {
     target: SocketAddr,
     forwarder: Option<Forwarder>,
-    state: Mutex<State>,
+    state: Mutex<RelayState>,
     /// Notified when a gate opens or a connection ends.
     changed: Condvar,
 }
@@ -44,7 +44,7 @@ impl fmt::Debug for Forwarder {
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct RelayState {
     to_server: Gate,
     to_client: Gate,
     pieces: Pieces,
@@ -231,12 +231,12 @@ impl Relay {
         self.changed.notify_all();
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, RelayState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl RelayState {
     /// Returns the gate of a direction. `Both` is open only if both gates are.
     fn gate(&self, direction: Direction) -> Gate {
         match direction {

@@ -101,11 +101,11 @@ impl Cluster {
 pub(super) struct Lifecycle {
     /// The process's name, or `None` for a client outside a process.
     pub(super) name: Option<String>,
-    state: Mutex<State>,
+    state: Mutex<LifecycleState>,
 }
 
 #[derive(Default)]
-struct State {
+struct LifecycleState {
     paused_until: Option<Instant>,
     has_ended: bool,
     /// One waker for each task of the process.
@@ -162,7 +162,7 @@ impl Lifecycle {
         .await
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, LifecycleState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
