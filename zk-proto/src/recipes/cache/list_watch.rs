@@ -12,7 +12,7 @@ use crate::Instant;
 pub(super) const LONG_LIST: usize = 100;
 
 /// The event count restarts after this time.
-const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_mins(1);
 
 /// How long the cache first falls back to one-shot watches when there is too much noise.
 const MIN_FALLBACK: Duration = PERIOD;
@@ -22,7 +22,7 @@ const MIN_FALLBACK: Duration = PERIOD;
 const MAX_EXCESS_NOISE: usize = 1_000;
 
 /// The longest time on one-shot watches before the cache tries the recursive watch again.
-const MAX_FALLBACK: Duration = Duration::from_secs(3_600);
+const MAX_FALLBACK: Duration = Duration::from_hours(1);
 
 #[derive(Debug)]
 pub(super) struct NoiseMeter {

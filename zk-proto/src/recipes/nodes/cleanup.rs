@@ -9,7 +9,7 @@
 //! error on, metrics and events report the node as an [`UndeletedNode`].
 
 use core::{future::Future, time::Duration};
-use std::sync::Arc;
+use std::{mem::DropGuard, sync::Arc};
 
 use crate::{
     SessionId,
@@ -64,26 +64,11 @@ pub(crate) fn remove_in_background(client: &Client, session: SessionId, node: im
 ///
 /// Server errors, such as [`NoAuth`](crate::code::ErrorCode::NoAuth).
 pub(crate) async fn remove(client: &Client, session: SessionId, node: impl Removable) -> Result<(), Error> {
-    let mut guard = SpawnOnDrop { client, unfinished: None };
-    let removal = guard.unfinished.insert(Removal::new(session, node));
+    let mut removal = DropGuard::new(Removal::new(session, node), |unfinished| unfinished.spawn(client));
     removal.run_until_refused(client).await?;
     // The removal is done, so no task has to take over.
-    guard.unfinished = None;
+    DropGuard::dismiss(removal);
     Ok(())
-}
-
-struct SpawnOnDrop<'a, R: Removable> {
-    client: &'a Client,
-    /// `Some` until the removal succeeds, or `drop` takes it.
-    unfinished: Option<Removal<R>>,
-}
-
-impl<R: Removable> Drop for SpawnOnDrop<'_, R> {
-    fn drop(&mut self) {
-        if let Some(removal) = self.unfinished.take() {
-            removal.spawn(self.client);
-        }
-    }
 }
 
 /// The removal of one [`Removable`], over all its attempts.

@@ -21,7 +21,7 @@ use crate::client::{Client, Error};
 /// # use zk_proto::recipes::DelayQueue;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let queue = DelayQueue::new(&client, "/queues/reminders", SystemTime::now)?;
-/// let in_an_hour = SystemTime::now() + Duration::from_secs(3_600);
+/// let in_an_hour = SystemTime::now() + Duration::from_hours(1);
 /// queue.put(in_an_hour, b"tea").await?;
 ///
 /// println!("{:?}", queue.take().await?.into_item().data()); // in an hour

@@ -40,7 +40,7 @@ const MAX_LIMIT_FOR_LISTING: usize = 20;
 
 /// How long a producer reuses its count of foreign children while the queue changes. Meanwhile, the
 /// count can be too high or too low.
-const RECOUNT_INTERVAL: Duration = Duration::from_secs(60);
+const RECOUNT_INTERVAL: Duration = Duration::from_mins(1);
 
 /// How long a put that may not wait for room waits for the client's earlier puts, if the room
 /// depends on them. Their replies precede that of its count, so they normally finish at once. But a

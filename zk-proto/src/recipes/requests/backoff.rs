@@ -29,7 +29,7 @@ impl Backoff {
     /// For a task that may repeat a request for each of many nodes.
     pub(crate) const LONG: Self = Self::new(Duration::from_secs(1), Duration::from_secs(64));
     /// For a read that breaks the connection each time. Doubles five times, to 16 minutes.
-    pub(crate) const DISCONNECTING_READ: Self = Self::new(Duration::from_secs(30), Duration::from_secs(960));
+    pub(crate) const DISCONNECTING_READ: Self = Self::new(Duration::from_secs(30), Duration::from_mins(16));
 
     const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, longest, last: None }

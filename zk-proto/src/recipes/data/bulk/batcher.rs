@@ -12,6 +12,7 @@ use core::{
 };
 use std::{
     collections::BTreeMap,
+    mem::DropGuard,
     sync::{Arc, Mutex, PoisonError},
 };
 
@@ -126,7 +127,7 @@ impl WriteBatcher {
 
         let op = self.take_ownership(op);
         let (id, must_start_sender) = self.queue.with(|queue| (queue.push(op), queue.try_start_sender()));
-        let _guard = RemoveOnDrop { batcher: self, id };
+        let _remove = DropGuard::new(id, |id| drop(self.queue.with(|queue| queue.remove(id))));
         if must_start_sender {
             let sender = Sender { queue: self.queue.clone(), is_done: false };
             self.client.spawn(|client| async move { sender.run(&client).await });
@@ -180,17 +181,6 @@ impl SharedQueue {
         drop(queue);
         to_wake.into_iter().for_each(Waker::wake);
         output
-    }
-}
-
-struct RemoveOnDrop<'a> {
-    batcher: &'a WriteBatcher,
-    id: WriteId,
-}
-
-impl Drop for RemoveOnDrop<'_> {
-    fn drop(&mut self) {
-        self.batcher.queue.with(|queue| queue.remove(self.id));
     }
 }
 

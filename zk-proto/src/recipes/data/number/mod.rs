@@ -267,17 +267,13 @@ pub struct Counted {
 }
 
 fn not_a_number(data: &[u8]) -> Error {
-    ErrorKind::NotAValue(format!("the node does not contain a number: {}", DataExcerpt(data)).into()).into()
+    ErrorKind::NotAValue(format!("the node does not contain a number: {}", excerpt(data)).into()).into()
 }
 
-struct DataExcerpt<'a>(&'a [u8]);
-
-impl fmt::Display for DataExcerpt<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const MAX_BYTES: usize = 40;
-        let end = if self.0.len() > MAX_BYTES { "…" } else { "" };
-        write!(f, "\"{}\"{end}", self.0[..self.0.len().min(MAX_BYTES)].escape_ascii())
-    }
+fn excerpt(data: &[u8]) -> impl fmt::Display {
+    const MAX_BYTES: usize = 40;
+    let end = if data.len() > MAX_BYTES { "…" } else { "" };
+    fmt::from_fn(move |f| write!(f, "\"{}\"{end}", data[..data.len().min(MAX_BYTES)].escape_ascii()))
 }
 
 /// The format of an [`AtomicNumber`]'s node. In each, empty data is zero.
@@ -318,7 +314,7 @@ impl NumberLayout {
             let message = format!(
                 "the node contains {}, which may be text or a binary number; `set` the number, or use \
                  `NumberLayout::Decimal` if it has only digits",
-                DataExcerpt(&number.to_be_bytes())
+                excerpt(&number.to_be_bytes())
             );
             return Err(ErrorKind::NotAValue(message.into()).into());
         }

@@ -104,6 +104,8 @@ fn name<'a>(contender: Contender<'a>) -> &'a str {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Parses test names of the form `<label>#<sequence number>`, and skips all others.
@@ -139,7 +141,7 @@ mod tests {
 
         // A tie between other nodes does not matter: both are ahead of `c`, in either order.
         let tied = ["a#0000000003", "b#0000000003", "c#0000000004"];
-        assert!(matches!(ahead("c#0000000004", contenders(&tied)), Some(Ahead::Several { .. })));
+        assert_matches!(ahead("c#0000000004", contenders(&tied)), Some(Ahead::Several { .. }));
     }
 
     #[test]
@@ -200,10 +202,10 @@ mod tests {
         assert_eq!(place("c#2147483647", contenders(&names)), Place::Tied(vec!["b#-2147483648", "d#-2147483647"]));
         assert_eq!(nearest_lower(Number::new(i32::MIN), contenders(&names)), Some("a#2147483646"));
         // `e` is millions past the wrap, so it follows the tie, and may wait for any node of it.
-        assert!(matches!(
+        assert_matches!(
             place("e#-2140000000", contenders(&names)),
             Place::After("b#-2147483648" | "c#2147483647" | "d#-2147483647")
-        ));
+        );
     }
 
     /// A *successor* replaces the node of a write lock that is downgraded, and normally keeps its

@@ -5,6 +5,7 @@
 
 use core::{fmt, future::pending, time::Duration};
 use std::{
+    mem::DropGuard,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -30,7 +31,7 @@ use crate::{
 
 /// The holder reads the clock and the record at least this often, so that it notices a corrected
 /// clock or a deleted record.
-const LONGEST_SLEEP: Duration = Duration::from_secs(600);
+const LONGEST_SLEEP: Duration = Duration::from_mins(10);
 
 /// Runs `job` in one process of a fleet, until it has succeeded once in each period. Call it in
 /// every process. It returns only with an error.
@@ -39,7 +40,7 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(600);
 /// # use std::time::Duration;
 /// # use zk_proto::{client::{Client, Error}, recipes::run_every};
 /// # async fn example(client: Client, stop: impl Future) -> Result<(), Error> {
-/// let reports = run_every(&client, "/search/report", Duration::from_secs(3600), async |turn| {
+/// let reports = run_every(&client, "/search/report", Duration::from_hours(1), async |turn| {
 ///     let report = format!("the hour from {:?}", turn.start);
 ///     turn.held().transaction().set_data("/search/latest", report, None).await.map(drop)
 /// });
@@ -231,7 +232,8 @@ impl<'a> Schedule<'a> {
         begun: Begun,
         job: impl Future<Output = Result<(), String>>,
     ) -> Result<bool, Error> {
-        let mut cancellation = Cancellation(Some(self));
+        // Logs an attempt that is dropped without an outcome.
+        let cancellation = DropGuard::new((), |()| Report::JobCancelled.emit(self.client, self.path));
         let work = async {
             first! {
                 result = job => result?,
@@ -243,12 +245,12 @@ impl<'a> Schedule<'a> {
         let outcome = turn.guard.run(work).await.unwrap_or_else(|loss| Err(loss.to_string()));
         match outcome {
             Ok(recording) => {
-                cancellation.0 = None;
+                DropGuard::dismiss(cancellation);
                 recording.result(self.client).await
             }
             Err(_) if self.client.was_closed() => Ok(false),
             Err(why) => {
-                cancellation.0 = None;
+                DropGuard::dismiss(cancellation);
                 Report::JobFailed { attempt: turn.attempt, why }.emit(self.client, self.path);
                 // A closure that outlives a time limit keeps the lock, so no process can retry.
                 first! {
@@ -267,17 +269,6 @@ impl<'a> Schedule<'a> {
             Report::JobOverruns.emit(self.client, self.path);
         }
         pending().await
-    }
-}
-
-/// Logs an attempt that is dropped without an outcome, unless it is `None` by then.
-struct Cancellation<'a>(Option<&'a Schedule<'a>>);
-
-impl Drop for Cancellation<'_> {
-    fn drop(&mut self) {
-        if let Some(schedule) = self.0 {
-            Report::JobCancelled.emit(schedule.client, schedule.path);
-        }
     }
 }
 

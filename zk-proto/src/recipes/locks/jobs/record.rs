@@ -111,6 +111,8 @@ impl fmt::Display for Record {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     /// Returns the step at second 1050, with a period of 100 s.
@@ -144,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_period_longer_than_unix_time_runs_once() {
-        assert!(matches!(Record::Empty.next_step(1050, u64::MAX, 9), JobStep::Begin(Attempt { start: 0, .. })));
+        assert_matches!(Record::Empty.next_step(1050, u64::MAX, 9), JobStep::Begin(Attempt { start: 0, .. }));
         assert_eq!(Record::Done(0).next_step(1050, u64::MAX, 9), JobStep::WaitUntil(u64::MAX));
     }
 

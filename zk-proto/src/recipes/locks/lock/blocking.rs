@@ -7,7 +7,7 @@
 //! * The closure asks its [`Hold`] whether to stop.
 //! * A background task ends the wait of `close` if the closure's guard is lost.
 
-use core::{fmt, time::Duration};
+use core::{fmt, mem::DropGuard, time::Duration};
 use std::{
     io,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
@@ -135,7 +135,7 @@ impl<H: Holding> BlockingWork<H> {
         if let Some(loss) = control.check() {
             return Ok(Some(loss));
         }
-        let _cancel = CancelOnDrop(&control.progress);
+        let _cancel = DropGuard::new((), |()| control.progress.update(|progress| progress.stop(None)));
         let (readers, progress) = (nodes.iter().map(RetainedNode::reader).collect(), control.progress.clone());
         client.spawn(|client| fail_close_at_loss(client, readers, progress));
         let mut thread = ThreadGuard { control: control.clone(), _nodes: nodes, running };
@@ -226,14 +226,6 @@ impl<H: Holding> StopSignal for Control<H> {
 
     fn stopped(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.wait_until_over())
-    }
-}
-
-struct CancelOnDrop<'a, L: Copy>(&'a Observable<Progress<L>>);
-
-impl<L: Copy> Drop for CancelOnDrop<'_, L> {
-    fn drop(&mut self) {
-        self.0.update(|progress| progress.stop(None));
     }
 }
 

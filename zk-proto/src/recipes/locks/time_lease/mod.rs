@@ -43,7 +43,7 @@ const RECORD_NODE: &str = "lease_holder";
 /// # use zk_proto::recipes::TimeLease;
 /// # async fn example(client: Client) -> Result<(), Error> {
 /// let lease = TimeLease::new(&client, "/leases/report", "host-7", SystemTime::now)?;
-/// match lease.obtain_now(Duration::from_secs(3_600)).or_none().await? {
+/// match lease.obtain_now(Duration::from_hours(1)).or_none().await? {
 ///     Some(until) => println!("ours until {until:?}"),
 ///     None => println!("another host has it"),
 /// }

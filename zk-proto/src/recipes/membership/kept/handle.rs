@@ -1,6 +1,6 @@
 //! [`Kept`], the handle through which a program controls a running [`KeptNode`](super::KeptNode).
 
-use std::{fmt, sync::Arc};
+use std::{fmt, mem::DropGuard, sync::Arc};
 
 use bytes::Bytes;
 
@@ -214,7 +214,9 @@ impl Kept {
     ///
     /// As [`remove`](Self::remove).
     pub async fn withdraw(&self) -> Result<(), Error> {
-        let _unsubscribe = UnsubscribeOnDrop(&self.status);
+        // Tells the background task when the caller has stopped waiting, although a shared handle
+        // outlives the call. The task then spares the node of a successor.
+        let _unsubscribe = DropGuard::new(&self.status, |status| status.cancel());
         // If the client ends, the error must say whether the delete was sent. The background task
         // sends it, so the answer is `No` only if that task has already ended.
         let sent = if self.state() == KeptState::Ended { Sent::No } else { Sent::Perhaps };
@@ -292,16 +294,6 @@ impl Drop for Kept {
             self.status.with(|status| status.at_drop = Some(Arc::new(at_drop)));
         }
         self.end(if self.spec.mode.is_ephemeral() { EndReason::Remove } else { EndReason::Leave });
-    }
-}
-
-/// Tells the background task that the caller of a removal has stopped waiting, although a shared
-/// handle outlives the call. The task then spares the node of a successor.
-struct UnsubscribeOnDrop<'a>(&'a Subscription<SharedStatus>);
-
-impl Drop for UnsubscribeOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.cancel();
     }
 }
 

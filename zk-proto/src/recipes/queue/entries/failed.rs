@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// After this time, an entry gets its place back, so that a lasting backlog does not starve it.
-pub(crate) const RETRY_AFTER: Duration = Duration::from_secs(60);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_mins(1);
 
 /// A consumer with wrong credentials can fail at any number of entries.
 pub(crate) const MAX_FAILED_ENTRIES: usize = 1_000;

@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// How long a reading is used. Clocks drift apart by a few milliseconds in this time.
-pub(super) const READING_LIFETIME: Duration = Duration::from_secs(60);
+pub(super) const READING_LIFETIME: Duration = Duration::from_mins(1);
 
 /// A write that took longer than this has probably waited for a connection, so it is repeated once.
 const SLOW_READING: Duration = Duration::from_secs(1);

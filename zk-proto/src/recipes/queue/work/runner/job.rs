@@ -1,7 +1,10 @@
 //! What a handler gets and returns.
 
 use core::{any::Any, fmt, ops::Deref, pin::Pin, time::Duration};
-use std::sync::{Arc, Weak};
+use std::{
+    mem::DropGuard,
+    sync::{Arc, Weak},
+};
 
 use super::super::Delivery;
 use crate::{
@@ -56,7 +59,13 @@ impl<T> Job<T> {
             .upgrade()
             .filter(|running| !running.is_acked())
             .ok_or_else(|| Error::from(ErrorKind::NotHeld))?;
-        let _in_flight = AckInFlight::begin(&running.acks);
+        running.acks.with(|acks| acks.in_flight += 1);
+        let _in_flight = DropGuard::new(&running.acks, |acks| {
+            acks.update(|acks| {
+                acks.in_flight -= 1;
+                true
+            });
+        });
         running.delivery.ack_with_writes("Job::ack_with", compute).await?;
         running.acks.with(|acks| acks.has_succeeded = true);
         Ok(())
@@ -189,23 +198,5 @@ impl RunningJob {
         let outcome = self.delivery.guard().run_until_confirmed_loss(work, is_no_ack).await;
         self.delivery.guard().wait_for_closures().await;
         outcome.unwrap_or(Err(JobError::CANCELLED))
-    }
-}
-
-struct AckInFlight<'a>(&'a Observable<Acks>);
-
-impl<'a> AckInFlight<'a> {
-    fn begin(acks: &'a Observable<Acks>) -> Self {
-        acks.with(|acks| acks.in_flight += 1);
-        Self(acks)
-    }
-}
-
-impl Drop for AckInFlight<'_> {
-    fn drop(&mut self) {
-        self.0.update(|acks| {
-            acks.in_flight -= 1;
-            true
-        });
     }
 }

@@ -60,7 +60,7 @@ const FAILING_PAUSE: Duration = Duration::from_secs(1);
 
 /// A failure that uses no attempt does not raise the job's back-off. So that grows with the time for
 /// which the runner has been failing, up to this.
-const LONGEST_EXCUSED_BACKOFF: Duration = Duration::from_secs(60);
+const LONGEST_EXCUSED_BACKOFF: Duration = Duration::from_mins(1);
 
 /// A job that ends sooner needs no watch on its claim. Its ack is still safe, as claims are counted.
 const WATCH_DELAY: Duration = Duration::from_millis(100);
