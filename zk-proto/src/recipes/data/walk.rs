@@ -203,7 +203,7 @@ impl<N> Stream for TreeWalk<N> {
         let Self { traversal, reader, convert } = &mut *self;
         loop {
             // Keep reading ahead, even while complete nodes are waiting to be returned.
-            if traversal.needs_refill() {
+            if traversal.wants_read_ahead() {
                 traversal.request_ahead(reader);
             }
             if let Some(WalkedNode { path, depth, is_last, node }) = traversal.pop_complete(reader) {
@@ -264,13 +264,13 @@ struct Traversal {
     queue: VecDeque<Item>,
     filter: Option<Filter>,
     children_first: bool,
-    returned_since_refill: usize,
+    returned_since_read_ahead: usize,
 }
 
 impl Traversal {
     fn new(path: &str) -> Self {
         let first = Item::Unrequested { paths: vec![path.to_owned()].into_iter(), depth: 0 };
-        Self { queue: [first].into(), filter: None, children_first: false, returned_since_refill: 0 }
+        Self { queue: [first].into(), filter: None, children_first: false, returned_since_read_ahead: 0 }
     }
 
     fn is_empty(&self) -> bool {
@@ -281,10 +281,10 @@ impl Traversal {
         self.queue.clear();
     }
 
-    /// Returns whether enough nodes were returned for a *refill*: another call of `request_ahead`.
-    fn needs_refill(&self) -> bool {
-        // A refill rescans all requested nodes, which is too costly to do for each node.
-        self.returned_since_refill >= MAX_NODES_AHEAD / 4
+    /// Returns whether enough nodes were returned to call `request_ahead` again.
+    fn wants_read_ahead(&self) -> bool {
+        // That call rescans all requested nodes, which is too costly to do for each node.
+        self.returned_since_read_ahead >= MAX_NODES_AHEAD / 4
     }
 
     /// Removes and returns the next node, if all its replies have arrived. Skips deleted nodes.
@@ -308,7 +308,7 @@ impl Traversal {
                     self.queue.pop_front();
                 }
             }
-            self.returned_since_refill += 1;
+            self.returned_since_read_ahead += 1;
             let node = reader.remove(key);
             if !node.is_deleted {
                 let contents = node.error.map_or(Ok(node.contents), Err);
@@ -319,7 +319,7 @@ impl Traversal {
 
     /// Requests nodes at the front of the queue that were not requested yet, and returns how many.
     fn request_ahead(&mut self, reader: &mut Reader) -> usize {
-        self.returned_since_refill = 0;
+        self.returned_since_read_ahead = 0;
         // Requested nodes move from the queue to `scanned`, and are put back after the loop.
         let mut scanned = Vec::new();
         let mut requested = 0;

@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt, future::abortable, stream::FuturesUnordere
 
 use super::{
     AcquireCall,
-    contention::{Sighting, WhenBusy},
+    contention::{WaitReason, WhenBusy},
     lock::{
         Hold, Lock, LockGuard, LockLayout, LockStatus, Loss, RunningWork, blocked_by_lost_guard,
         is_blocked_by_lost_guard, run_blocking,
@@ -192,9 +192,9 @@ impl MultiLock {
             Some(limit),
             self.at("MultiLock::acquire_within"),
             async move {
-                let sighting = Sighting::new();
-                let locks = self.clone().map_locks(|lock| lock.recording(&sighting));
-                sighting.timeout_or_none(&self.client, limit, locks.acquire()).await
+                let wait_reason = WaitReason::new();
+                let locks = self.clone().map_locks(|lock| lock.recording(&wait_reason));
+                wait_reason.timeout_or_none(&self.client, limit, locks.acquire()).await
             },
         )
     }

@@ -9,7 +9,7 @@ use std::ops::Deref;
 
 use super::{
     AcquireCall,
-    contention::{Contender, ContenderQueue, NamingRules, Sighting, always_blocking},
+    contention::{Contender, ContenderQueue, NamingRules, WaitReason, always_blocking},
     lock::{LockGuard, is_blocked_by_lost_guard},
 };
 use crate::{
@@ -208,11 +208,11 @@ impl RwLock {
             Some(limit),
             self.contenders.client.at("RwLock::read_within", self.path()),
             async move {
-                let sighting = Sighting::new();
+                let wait_reason = WaitReason::new();
                 // Boxed, because the future of `timeout_or_none` is three times the size of the one
                 // that it wraps.
-                sighting
-                    .timeout_or_none(&self.contenders.client, limit, Box::pin(self.recording(&sighting).read()))
+                wait_reason
+                    .timeout_or_none(&self.contenders.client, limit, Box::pin(self.recording(&wait_reason).read()))
                     .await
             },
         )
@@ -279,10 +279,10 @@ impl RwLock {
             Some(limit),
             self.contenders.client.at("RwLock::write_within", self.path()),
             async move {
-                let sighting = Sighting::new();
+                let wait_reason = WaitReason::new();
                 // Boxed, as in `read_within`.
-                sighting
-                    .timeout_or_none(&self.contenders.client, limit, Box::pin(self.recording(&sighting).write()))
+                wait_reason
+                    .timeout_or_none(&self.contenders.client, limit, Box::pin(self.recording(&wait_reason).write()))
                     .await
             },
         )
@@ -298,8 +298,8 @@ impl RwLock {
         self.contenders.contenders().await.map_err(self.contenders.client.at("RwLock::contenders", self.path()))
     }
 
-    fn recording(&self, sighting: &Sighting) -> Self {
-        Self { contenders: self.contenders.recording(sighting), layout: self.layout }
+    fn recording(&self, wait_reason: &WaitReason) -> Self {
+        Self { contenders: self.contenders.recording(wait_reason), layout: self.layout }
     }
 
     /// Returns the lock's queue as a reader uses it: with a reader's node name, and waiting only

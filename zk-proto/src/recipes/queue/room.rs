@@ -60,7 +60,7 @@ impl Store {
             (Some(slot), _) => Ok(Some(slot)),
             (None, WhenFull::Refuse) => Err(ErrorKind::QueueFull.into()),
             (None, WhenFull::Wait) => {
-                slots.wait_in_line(&self.client, entries, || self.spawn_line_task(slots.clone())).await.map(Some)
+                slots.wait_for_slot(&self.client, entries, || self.spawn_admission_task(slots.clone())).await.map(Some)
             }
         }
     }
@@ -93,7 +93,7 @@ impl Store {
 
     /// Starts the task that admits the waiting puts. If one of them watched the queue itself, the
     /// others would hang whenever its caller stopped polling it.
-    fn spawn_line_task(&self, slots: Arc<Slots>) {
+    fn spawn_admission_task(&self, slots: Arc<Slots>) {
         // The task must not keep the session open, so it shares neither the client nor the cache.
         let mut store = self.with_path_and_format(self.path.clone(), self.name_format);
         store.foreign_count = self.foreign_count.clone();
@@ -101,9 +101,9 @@ impl Store {
             store.client = (*client).clone();
             async move {
                 let served = first! {
-                    () = slots.line_abandoned() => Ok(()),
+                    () = slots.all_waiters_dropped() => Ok(()),
                     () = wait_for_close(&store.client) => Err(client_ended_error(&store.client)),
-                    served = store.serve_line(&slots) => served,
+                    served = store.serve_waiters(&slots) => served,
                 };
                 if let Err(error) = served {
                     slots.fail_waiting(error);
@@ -113,7 +113,7 @@ impl Store {
     }
 
     /// Counts the entries after each change, until it has admitted all waiting puts.
-    async fn serve_line(&self, slots: &Slots) -> Result<(), Error> {
+    async fn serve_waiters(&self, slots: &Slots) -> Result<(), Error> {
         loop {
             let watcher = if slots.limit() > MAX_LIMIT_FOR_LISTING { self.add_persistent_watch().await? } else { None };
             let has_waiters = match watcher {

@@ -7,8 +7,8 @@
 //! A session's requests execute in order. So a count includes every put that had finished when the
 //! count was requested, and none that was admitted later. It may or may not include the others.
 //!
-//! Puts that wait for room stand in a *line*. One background task watches the queue for all of
-//! them.
+//! Puts that wait for room are admitted in order of arrival. One background task watches the queue
+//! for all of these waiters.
 
 use std::{
     collections::BTreeMap,
@@ -34,9 +34,9 @@ pub(super) struct Slots {
 struct Ledger {
     totals: Totals,
     /// The waiting puts, by their tickets.
-    line: BTreeMap<u64, Waiter>,
+    waiters: BTreeMap<u64, Waiter>,
     last_ticket: u64,
-    /// Whether a background task serves the line.
+    /// Whether a background task serves the waiters.
     has_task: bool,
 }
 
@@ -122,10 +122,10 @@ impl Slots {
     }
 }
 
-/// The line of waiting puts.
+/// The puts that wait for room.
 impl Slots {
-    /// Waits in line for a slot. Calls `start_task` if no task serves the line.
-    pub(super) async fn wait_in_line(
+    /// Waits for a slot, behind earlier puts. Calls `start_task` if no task serves the waiters.
+    pub(super) async fn wait_for_slot(
         self: &Arc<Self>,
         client: &Client,
         entries: usize,
@@ -135,7 +135,7 @@ impl Slots {
         let (publisher, answer) = status_channel(client, Answer(None));
         let (ticket, had_task) = self.ledger.with(|ledger| {
             ledger.last_ticket += 1;
-            ledger.line.insert(ledger.last_ticket, Waiter { entries, answer: publisher });
+            ledger.waiters.insert(ledger.last_ticket, Waiter { entries, answer: publisher });
             (ledger.last_ticket, std::mem::replace(&mut ledger.has_task, true))
         });
         let slot = Slot { slots: self.clone(), entries, ticket: Some(ticket) };
@@ -159,10 +159,10 @@ impl Slots {
     }
 
     /// Waits until all waiting puts were dropped. The task must then end.
-    pub(super) async fn line_abandoned(&self) {
+    pub(super) async fn all_waiters_dropped(&self) {
         let end_if_empty = |ledger: &mut Ledger| {
-            ledger.has_task = !ledger.line.is_empty();
-            ledger.line.is_empty().then_some(())
+            ledger.has_task = !ledger.waiters.is_empty();
+            ledger.waiters.is_empty().then_some(())
         };
         self.ledger.wait_for_or_end(end_if_empty).await;
     }
@@ -171,13 +171,13 @@ impl Slots {
         let mut answered = Vec::new();
         let has_waiters = self.ledger.with(|ledger| {
             while should_answer(ledger.totals)
-                && let Some((_, waiter)) = ledger.line.pop_first()
+                && let Some((_, waiter)) = ledger.waiters.pop_first()
             {
                 // Also after an error, because the waiter's `Slot` will count as finished.
                 ledger.totals.admitted += waiter.entries;
                 answered.push(waiter);
             }
-            ledger.has_task = !ledger.line.is_empty();
+            ledger.has_task = !ledger.waiters.is_empty();
             ledger.has_task
         });
         // Outside the lock, because dropping a publisher wakes its put and calls the client.
@@ -198,7 +198,7 @@ impl Drop for Slots {
     }
 }
 
-/// A put's room in the queue, or its place in the line. Dropping it gives that up.
+/// A put's room in the queue, or its place among the waiters. Dropping it gives that up.
 pub(super) struct Slot {
     slots: Arc<Slots>,
     entries: u64,
@@ -211,7 +211,7 @@ impl Drop for Slot {
         // Dropped after the lock is released.
         let mut waiter = None;
         self.slots.ledger.update(|ledger| {
-            waiter = self.ticket.and_then(|ticket| ledger.line.remove(&ticket));
+            waiter = self.ticket.and_then(|ticket| ledger.waiters.remove(&ticket));
             if waiter.is_none() {
                 ledger.totals.finished += self.entries;
             }

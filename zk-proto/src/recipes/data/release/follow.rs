@@ -4,12 +4,12 @@
 //! the nodes of 8, and shows the value to the subscribers.
 //!
 //! If it cannot read or decode 8, they keep 7 and see the error as `rejected`. The task retries
-//! after a reconnect. For a damaged or refused release, it also retries on a timer, and when the
-//! *retry trigger* fires: a caller of `FollowedRelease::synced` asks for it, or credentials are
-//! added.
+//! after a reconnect. For a damaged or refused release, it also retries on a timer, and when a
+//! caller of `FollowedRelease::synced` asks for it or credentials are added. The cache's
+//! `RetryTrigger` reports those two events.
 //!
-//! A read that fails in another way may itself cause disconnects. After such a read, the task
-//! *pauses*: it reads nothing, not even after a reconnect, until a long back-off is over.
+//! A read that fails in another way may itself cause disconnects. After such a read, the task backs
+//! off for a long time. Meanwhile it reads nothing, not even after a reconnect.
 
 use std::{pin::pin, sync::Arc};
 
@@ -37,7 +37,7 @@ use crate::{
 pub(super) struct Follower<C: ReleaseCodec> {
     pub(super) client: Background,
     /// Watches the pointer. A `NodeView` is a snapshot of it, with a `revision` that changes with
-    /// each write. It is *stale* if it may be outdated, as during a disconnect.
+    /// each write. It is stale during a disconnect, for example.
     pub(super) cache: NodeCache,
     pub(super) paths: Arc<Paths>,
     pub(super) codec: Arc<C>,
@@ -57,7 +57,7 @@ impl<C: ReleaseCodec> Follower<C> {
     async fn watch_pointer(&self) -> Result<(), Error> {
         let mut pointer = self.cache.latest();
         let mut backoffs = Backoffs::INITIAL;
-        let mut pauses = Pauses::INITIAL;
+        let mut failures = FailureBackoff::INITIAL;
         loop {
             let catch_up = self.publisher.pending_catch_up();
             if catch_up.is_some() {
@@ -84,7 +84,7 @@ impl<C: ReleaseCodec> Follower<C> {
             let changed_during_read =
                 latest_pointer.revision() != pointer.revision() || latest_pointer.is_stale != pointer.is_stale;
             pointer = if has_failed {
-                self.pause(&pointer, &mut pauses).await?
+                self.back_off(&pointer, &mut failures).await?
             } else if changed_during_read {
                 // Do not wait: `next_change_or_retry` reports only later changes.
                 latest_pointer
@@ -95,23 +95,23 @@ impl<C: ReleaseCodec> Follower<C> {
     }
 
     /// Waits after the release that `failed` names could not be read. Returns the pointer's state
-    /// at the end of the pause.
-    async fn pause(&self, failed: &NodeView, pauses: &mut Pauses) -> Result<NodeView, Error> {
-        let may_end_early = pauses.may_end_early;
-        pauses.may_end_early = true;
+    /// at the end of the back-off.
+    async fn back_off(&self, failed: &NodeView, failures: &mut FailureBackoff) -> Result<NodeView, Error> {
+        let may_end_early = failures.may_end_early;
+        failures.may_end_early = true;
         let is_replaced = |pointer: &NodeView| (may_end_early && pointer.revision() != failed.revision()).then_some(());
         first! {
-            waited = pauses.backoff.wait(&self.client) => waited?,
+            waited = failures.backoff.wait(&self.client) => waited?,
             replaced = self.cache.when(is_replaced) => {
                 replaced?;
-                pauses.may_end_early = false;
+                failures.may_end_early = false;
             },
             () = self.confirm_catch_ups_at_once() => {},
         }
         Ok(self.cache.latest())
     }
 
-    /// During a pause, callers of `caught_up` get the published error. Never completes.
+    /// During that back-off, callers of `caught_up` get the published error. Never completes.
     async fn confirm_catch_ups_at_once(&self) {
         loop {
             self.publisher.confirm_catch_up(self.publisher.catch_up_requested().await);
@@ -301,14 +301,14 @@ enum ReadOutcome {
 }
 
 /// The back-off after reads that may have caused disconnects.
-struct Pauses {
+struct FailureBackoff {
     backoff: Backoff,
-    /// Whether another release, such as a rollback, ends the next pause. That never happens twice
-    /// in a row, or a series of large releases would cause disconnects without a pause.
+    /// Whether another release, such as a rollback, ends the next back-off. That never happens
+    /// twice in a row, or a series of large releases would cause one disconnect after another.
     may_end_early: bool,
 }
 
-impl Pauses {
+impl FailureBackoff {
     const INITIAL: Self = Self { backoff: Backoff::DISCONNECTING_READ, may_end_early: true };
 }
 

@@ -125,7 +125,7 @@ impl ContenderQueue {
                 own.delete().await?;
                 return Ok(JoinOutcome::Busy);
             }
-            self.sighting.record();
+            self.wait_reason.record();
 
             // Step 3. Without the fast handover, the wait is `wait_for_change(predecessor)`.
             let wait = self.plan_wait(&own, &names, predecessor);

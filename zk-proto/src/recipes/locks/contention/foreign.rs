@@ -198,7 +198,7 @@ impl ContenderQueue {
         name: &'a str,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            self.sighting.record_foreign(self.foreign_error(name));
+            self.wait_reason.record_foreign(self.foreign_error(name));
             let limit = session_timeout_once_connected(&self.client).await.unwrap_or_default();
             match self.client.limit_time(limit, self.wait_for_change(session, name)).await {
                 Ok(changed) => changed.map(|_| true),

@@ -14,8 +14,8 @@ mod handover;
 mod order;
 mod pending_try;
 mod shared;
-mod sighting;
 mod ties;
+mod wait_reason;
 
 use core::{fmt, num::ParseIntError, str::FromStr};
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) use handover::OwnWatch;
 pub(crate) use order::{Contender, lowest_numbered, parse_sequential};
 pub(crate) use pending_try::PendingTry;
 pub(crate) use shared::ContenderOptions;
-pub(crate) use sighting::Sighting;
+pub(crate) use wait_reason::WaitReason;
 
 /// How often a call rejoins the queue in one session if another client deletes its node. It then
 /// fails with `NoNode`, so that it cannot loop for ever.
@@ -86,7 +86,7 @@ pub(crate) struct ContenderQueue {
     /// metrics: a process that stands by for a periodic job, for example, waits for days.
     pub(crate) is_programs_own: bool,
     /// Set in the copy of the queue that a call with a time limit uses.
-    pub(crate) sighting: Sighting,
+    pub(crate) wait_reason: WaitReason,
 }
 
 impl ContenderQueue {
@@ -113,13 +113,13 @@ impl ContenderQueue {
             may_delete_path: false,
             needs_proof: true,
             is_programs_own: client.is_user(),
-            sighting: Sighting::default(),
+            wait_reason: WaitReason::default(),
         })
     }
 
-    /// Returns a copy that records in `sighting` when it has to wait for a contender.
-    pub(crate) fn recording(&self, sighting: &Sighting) -> Self {
-        Self { sighting: sighting.clone(), ..self.clone() }
+    /// Returns a copy that records in `wait_reason` when it has to wait for a contender.
+    pub(crate) fn recording(&self, wait_reason: &WaitReason) -> Self {
+        Self { wait_reason: wait_reason.clone(), ..self.clone() }
     }
 
     /// Sets the naming rules. A [prefix](Self::set_prefix) takes precedence, in any order of calls.

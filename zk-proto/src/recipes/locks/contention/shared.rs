@@ -9,7 +9,7 @@
 use core::ptr::fn_addr_eq;
 use std::sync::Arc;
 
-use super::{Acquired, ContenderQueue, NamingRules, Sighting, WhenBusy};
+use super::{Acquired, ContenderQueue, NamingRules, WaitReason, WhenBusy};
 use crate::{
     Chroot, SessionId,
     client::{Error, ErrorKind},
@@ -50,7 +50,7 @@ type Attempt = BoxFuture<'static, Result<Option<Acquired>, Error>>;
 
 struct SharedContender {
     turns: Turns,
-    sighting: Sighting,
+    wait_reason: WaitReason,
     state: Observable<SharedState>,
 }
 
@@ -67,7 +67,7 @@ struct SharedState {
 
 impl Default for SharedContender {
     fn default() -> Self {
-        Self { turns: Turns::default(), sighting: Sighting::new(), state: Observable::new(SharedState::default()) }
+        Self { turns: Turns::default(), wait_reason: WaitReason::new(), state: Observable::new(SharedState::default()) }
     }
 }
 
@@ -85,10 +85,10 @@ impl ContenderQueue {
     }
 
     /// Tells a call that ends what its shared contender has seen.
-    pub(crate) fn copy_sighting(&self, shared: &Sighting, began_connected: bool) {
+    pub(crate) fn copy_wait_reason(&self, shared: &WaitReason, began_connected: bool) {
         // In an outage, a rival from before the call proves nothing.
         if began_connected || self.client.state().is_connected() {
-            self.sighting.copy_from(shared);
+            self.wait_reason.copy_from(shared);
         }
     }
 
@@ -136,7 +136,7 @@ impl<'a> Call<'a> {
         }
         let last_call = self.shared.turns.last_number();
         let attempt = self.shared.state.with(|state| state.left_attempt.take()).unwrap_or_else(|| {
-            let queue = self.queue.recording(&self.shared.sighting);
+            let queue = self.queue.recording(&self.shared.wait_reason);
             Box::pin(async move { queue.join_alone(session, WhenBusy::Wait).await })
         });
         let mut result = self.attempt.insert(attempt).await;
@@ -144,7 +144,7 @@ impl<'a> Call<'a> {
         match &mut result {
             Ok(Some(acquired)) => {
                 // The holder is the rival of the later calls.
-                self.shared.sighting.record();
+                self.shared.wait_reason.record();
                 acquired.own.set_client(&self.queue.client);
                 acquired.own.keep_turn(self.turn.clone());
             }
@@ -160,7 +160,7 @@ impl<'a> Call<'a> {
 impl Drop for Call<'_> {
     /// Runs before `turn` is dropped, so the next call finds the attempt.
     fn drop(&mut self) {
-        self.queue.copy_sighting(&self.shared.sighting, self.began_connected);
+        self.queue.copy_wait_reason(&self.shared.wait_reason, self.began_connected);
         // Dropped outside the mutex, which deletes its node.
         let _unwanted = self.shared.state.with(|state| {
             state.calls -= 1;

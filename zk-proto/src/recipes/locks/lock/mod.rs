@@ -26,7 +26,7 @@ use core::time::Duration;
 pub use super::contention::FencingToken;
 use super::{
     AcquireCall,
-    contention::{Contender, ContenderQueue, NamingRules, Participant, Sighting, WhenBusy, always_blocking},
+    contention::{Contender, ContenderQueue, NamingRules, Participant, WaitReason, WhenBusy, always_blocking},
 };
 use crate::{
     SessionId,
@@ -359,14 +359,14 @@ impl Lock {
             Some(limit),
             self.0.client.at("Lock::acquire_within", self.path()),
             async move {
-                let sighting = Sighting::new();
-                sighting.timeout_or_none(&self.0.client, limit, self.recording(&sighting).acquire()).await
+                let wait_reason = WaitReason::new();
+                wait_reason.timeout_or_none(&self.0.client, limit, self.recording(&wait_reason).acquire()).await
             },
         )
     }
 
-    pub(crate) fn recording(&self, sighting: &Sighting) -> Self {
-        Self(self.0.recording(sighting))
+    pub(crate) fn recording(&self, wait_reason: &WaitReason) -> Self {
+        Self(self.0.recording(wait_reason))
     }
 
     /// Acquires the lock in `session`, and fails if that session ends.

@@ -106,7 +106,7 @@ impl Semaphore {
                 if count > 1 && self.wait_if_maximum_too_low(session, count).await? {
                     return Ok(Attempt::MaximumChanged);
                 }
-                self.wait_in_line(session, count).await?
+                self.wait_for_leases(session, count).await?
             }
             WhenBusy::Return => {
                 if let Some(outcome) = self.try_without_lock(session, count).await? {
@@ -238,7 +238,7 @@ impl Semaphore {
             let error = match self.max.watch(client, session).await {
                 // A fixed maximum has no watcher.
                 Ok((max, Some(mut watcher))) if blocks_smaller_calls(count, max) => {
-                    self.lock_queue.sighting.record();
+                    self.lock_queue.wait_reason.record();
                     watcher.changed().await.map_err(|_| ErrorKind::SessionChanged)?;
                     return Ok(true);
                 }
@@ -357,7 +357,7 @@ impl Semaphore {
         count: usize,
     ) -> Result<Option<Snapshot>, Error> {
         // The caller has just found no room.
-        self.lock_queue.sighting.record();
+        self.lock_queue.wait_reason.record();
         let mut watchers: Option<Watchers> = None;
         loop {
             let Some((snapshot, new_watchers)) = self.watch_if_lock_held(lock_node).await? else { return Ok(None) };

@@ -16,7 +16,7 @@ use crate::{
     SessionId,
     client::Error,
     recipes::{
-        locks::contention::{ContenderOptions, Sighting},
+        locks::contention::{ContenderOptions, WaitReason},
         requests::session::{wait_for_close, wait_for_session_end},
         tasks::{background_poll::BackgroundPoll, futures::first, observable::Observable, registry::PerPath},
     },
@@ -35,12 +35,12 @@ struct Options {
 #[derive(Clone)]
 pub(super) struct WaitingCalls {
     /// Only the task waits for its changes.
-    line: Observable<Line>,
-    sighting: Sighting,
+    waiting: Observable<WaitList>,
+    wait_reason: WaitReason,
 }
 
 #[derive(Default)]
-struct Line {
+struct WaitList {
     calls: BTreeMap<u64, Request>,
     last_number: u64,
     /// Set while a call starts the task, too.
@@ -57,13 +57,13 @@ type Outcome = Observable<Option<Result<Attempt, Error>>>;
 
 impl Default for WaitingCalls {
     fn default() -> Self {
-        Self { line: Observable::new(Line::default()), sighting: Sighting::new() }
+        Self { waiting: Observable::new(WaitList::default()), wait_reason: WaitReason::new() }
     }
 }
 
 impl Semaphore {
     /// Waits behind the client's earlier calls, for the outcome of a turn.
-    pub(super) async fn wait_in_line(&self, session: SessionId, count: usize) -> Result<Attempt, Error> {
+    pub(super) async fn wait_for_leases(&self, session: SessionId, count: usize) -> Result<Attempt, Error> {
         let call = Call::begin(self, session, count);
         let mut outcome = first! {
             outcome = call.outcome() => outcome?,
@@ -103,18 +103,18 @@ impl Semaphore {
 impl WaitingCalls {
     /// Waits until there is a call, and returns how many leases the first one wants.
     pub(super) async fn wait_for_first(&self) -> usize {
-        self.line.wait_for(Line::first_count).await
+        self.waiting.wait_for(WaitList::first_count).await
     }
 
     /// Waits until the first call wants another number of leases than `count`.
     pub(super) async fn wait_while_first_wants(&self, count: usize) {
-        self.line.wait_for(|line| (line.first_count() != Some(count)).then_some(())).await;
+        self.waiting.wait_for(|list| (list.first_count() != Some(count)).then_some(())).await;
     }
 
     /// Returns how many leases the calls at the front want together, as far as they fit into `room`.
     pub(super) fn count_within(&self, room: usize) -> usize {
-        self.line.with(|line| {
-            let sums = line.calls.values().scan(0, |sum, call| {
+        self.waiting.with(|list| {
+            let sums = list.calls.values().scan(0, |sum, call| {
                 *sum += call.count;
                 Some(*sum)
             });
@@ -123,33 +123,33 @@ impl WaitingCalls {
     }
 
     fn first_count(&self) -> Option<usize> {
-        self.line.with(|line| line.first_count())
+        self.waiting.with(|list| list.first_count())
     }
 
     /// Gives leases to as many calls as they suffice for, and any other outcome to the first call.
     fn hand_out(&self, outcome: Result<Attempt, Error>) {
         let Ok(Attempt::Granted(Grant { leases, max, room })) = outcome else {
-            if let Some((_, call)) = self.line.with(|line| line.calls.pop_first()) {
+            if let Some((_, call)) = self.waiting.with(|list| list.calls.pop_first()) {
                 call.finish(outcome);
             }
             return;
         };
         // The client deletes any leases that are left, because their calls were cancelled.
         let mut leases = leases.into_iter();
-        while let Some(call) = self.line.with(|line| line.pop_if_within(leases.len())) {
+        while let Some(call) = self.waiting.with(|list| list.pop_if_within(leases.len())) {
             let leases = leases.by_ref().take(call.count).collect();
             call.finish(Ok(Attempt::Granted(Grant { leases, max, room })));
         }
         // The holders are rivals only of a call that does not fit beside them.
         if self.first_count().is_some_and(|count| count > room) {
-            self.sighting.record();
+            self.wait_reason.record();
         } else {
-            self.sighting.clear();
+            self.wait_reason.clear();
         }
     }
 }
 
-impl Line {
+impl WaitList {
     fn first_count(&self) -> Option<usize> {
         self.calls.first_key_value().map(|(_, call)| call.count)
     }
@@ -165,7 +165,7 @@ impl Request {
     }
 }
 
-/// A call's place in the line. Dropping it also drops any leases that the call has not taken.
+/// A call's place in the wait list. Dropping it also drops any leases that the call has not taken.
 struct Call<'a> {
     semaphore: &'a Semaphore,
     calls: Arc<PerPath<Options, WaitingCalls>>,
@@ -180,17 +180,17 @@ impl<'a> Call<'a> {
         let calls = PerPath::<_, WaitingCalls>::get_or_default(client, &semaphore.path, semaphore.options(session));
         let outcome = Observable::new(None);
         let (mut number, mut has_task) = (0, false);
-        calls.line.update(|line| {
-            line.last_number += 1;
-            number = line.last_number;
-            line.calls.insert(number, Request { count, outcome: outcome.clone() });
-            has_task = core::mem::replace(&mut line.has_task, true);
-            line.calls.len() == 1
+        calls.waiting.update(|list| {
+            list.last_number += 1;
+            number = list.last_number;
+            list.calls.insert(number, Request { count, outcome: outcome.clone() });
+            has_task = core::mem::replace(&mut list.has_task, true);
+            list.calls.len() == 1
         });
         if !has_task {
-            let turns = semaphore.recording(&calls.sighting).take_turns(session, WaitingCalls::clone(&calls));
+            let turns = semaphore.recording(&calls.wait_reason).take_turns(session, WaitingCalls::clone(&calls));
             let task = BackgroundPoll::start(client, Box::pin(turns));
-            calls.line.with(|line| line.task = Some(task));
+            calls.waiting.with(|list| list.task = Some(task));
         }
         Self { semaphore, calls, number, outcome, began_connected: client.state().is_connected() }
     }
@@ -204,15 +204,15 @@ impl<'a> Call<'a> {
 impl Drop for Call<'_> {
     fn drop(&mut self) {
         let queue = &self.semaphore.lock_queue;
-        queue.copy_sighting(&self.calls.sighting, self.began_connected);
+        queue.copy_wait_reason(&self.calls.wait_reason, self.began_connected);
         // Dropped outside the mutex, which deletes its nodes.
         let mut task = None;
-        self.calls.line.update(|line| {
-            let first_count = line.first_count();
-            line.calls.remove(&self.number);
-            task = line.task.take_if(|_| line.calls.is_empty());
-            line.has_task &= task.is_none();
-            line.first_count() != first_count
+        self.calls.waiting.update(|list| {
+            let first_count = list.first_count();
+            list.calls.remove(&self.number);
+            task = list.task.take_if(|_| list.calls.is_empty());
+            list.has_task &= task.is_none();
+            list.first_count() != first_count
         });
     }
 }

@@ -20,7 +20,7 @@ use std::{sync::Arc, vec};
 
 use super::{
     AcquireCall,
-    contention::{Contender, ContenderQueue, HolderLimit, Sighting, WhenBusy, always_blocking},
+    contention::{Contender, ContenderQueue, HolderLimit, WaitReason, WhenBusy, always_blocking},
     lock::{Hold, LockGuard, LockLayout, LockStatus, Loss, blocked_by_lost_guard, is_blocked_by_lost_guard},
 };
 use crate::{
@@ -300,8 +300,10 @@ impl Semaphore {
             Some(limit),
             self.lock_queue.client.at("Semaphore::acquire_within", &self.path),
             async move {
-                let sighting = Sighting::new();
-                sighting.timeout_or_none(&self.lock_queue.client, limit, self.recording(&sighting).acquire()).await
+                let wait_reason = WaitReason::new();
+                wait_reason
+                    .timeout_or_none(&self.lock_queue.client, limit, self.recording(&wait_reason).acquire())
+                    .await
             },
         )
     }
@@ -327,15 +329,15 @@ impl Semaphore {
             Some(limit),
             self.lock_queue.client.at("Semaphore::acquire_many_within", &self.path),
             async move {
-                let sighting = Sighting::new();
-                let semaphore = self.recording(&sighting);
-                sighting.timeout_or_none(&self.lock_queue.client, limit, semaphore.acquire_many(count)).await
+                let wait_reason = WaitReason::new();
+                let semaphore = self.recording(&wait_reason);
+                wait_reason.timeout_or_none(&self.lock_queue.client, limit, semaphore.acquire_many(count)).await
             },
         )
     }
 
-    fn recording(&self, sighting: &Sighting) -> Self {
-        Self { lock_queue: self.lock_queue.recording(sighting), ..self.clone() }
+    fn recording(&self, wait_reason: &WaitReason) -> Self {
+        Self { lock_queue: self.lock_queue.recording(wait_reason), ..self.clone() }
     }
 
     /// Returns the names of the lease nodes, in no particular order. With Curator's layout, they

@@ -1,7 +1,7 @@
 //! Keeps an entry that a consumer cannot take from blocking the entries behind it.
 //!
 //! Suppose that the first entry has an ACL which denies this consumer access. Each take would begin
-//! with that entry, and fail. So once an entry has failed twice, the consumer *sets it aside,* and
+//! with that entry, and fail. So once an entry has failed twice, the consumer deprioritizes it: it
 //! tries all others first. A single error changes nothing, so that a retry keeps the order. If no
 //! other entry is free, the consumer still tries that one, so no take reports an empty queue.
 
@@ -40,18 +40,18 @@ struct Failure {
     /// Orders the failures, which can have the same time.
     number: u64,
     at: Instant,
-    is_set_aside: bool,
+    is_deprioritized: bool,
 }
 
 impl Failures {
-    fn of_set_aside(&self, name: &str) -> Option<&Failure> {
-        self.by_name.get(name).filter(|failure| failure.is_set_aside)
+    fn of_deprioritized(&self, name: &str) -> Option<&Failure> {
+        self.by_name.get(name).filter(|failure| failure.is_deprioritized)
     }
 }
 
 impl FailedEntries {
-    /// Returns the first `count` of the `free` entries that are not set aside. If all are, returns
-    /// the one whose last failure is the oldest, so that each gets its turn.
+    /// Returns the first `count` of the `free` entries that are not deprioritized. If all are,
+    /// returns the one whose last failure is the oldest, so that each gets its turn.
     pub(crate) fn choose<T>(&self, free: impl Iterator<Item = T>, name: impl Fn(&T) -> &str, count: usize) -> Vec<T> {
         let failures = self.lock();
         let mut failed = Vec::new();
@@ -60,7 +60,7 @@ impl FailedEntries {
             if chosen.len() == count {
                 break;
             }
-            match failures.of_set_aside(name(&entry)) {
+            match failures.of_deprioritized(name(&entry)) {
                 Some(failure) => failed.push((failure.number, entry)),
                 None => chosen.push(entry),
             }
@@ -71,8 +71,8 @@ impl FailedEntries {
         chosen
     }
 
-    pub(crate) fn is_set_aside(&self, name: &str) -> bool {
-        self.lock().of_set_aside(name).is_some()
+    pub(crate) fn is_deprioritized(&self, name: &str) -> bool {
+        self.lock().of_deprioritized(name).is_some()
     }
 
     fn lock(&self) -> MutexGuard<'_, Failures> {
@@ -95,8 +95,8 @@ impl Store {
         let mut failures = self.failed_entries.lock();
         failures.count += 1;
         let number = failures.count;
-        let is_set_aside = failures.by_name.contains_key(name);
-        failures.by_name.insert(name.into(), Failure { number, at, is_set_aside });
+        let is_deprioritized = failures.by_name.contains_key(name);
+        failures.by_name.insert(name.into(), Failure { number, at, is_deprioritized });
         if failures.by_name.len() > MAX_FAILED_ENTRIES {
             let oldest = failures.by_name.values().map(|failure| failure.number).min();
             failures.by_name.retain(|_, failure| Some(failure.number) != oldest);

@@ -11,7 +11,7 @@ use crate::{
 /// Records why a server has last told one call to wait. Clones share the record. The default
 /// records nothing, for calls without a time limit.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Sighting(Option<Arc<Mutex<Option<Seen>>>>);
+pub(crate) struct WaitReason(Option<Arc<Mutex<Option<Seen>>>>);
 
 #[derive(Clone, Debug)]
 enum Seen {
@@ -20,7 +20,7 @@ enum Seen {
     Foreign(Error),
 }
 
-impl Sighting {
+impl WaitReason {
     pub(crate) fn new() -> Self {
         Self(Some(Arc::default()))
     }
