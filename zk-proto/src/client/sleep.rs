@@ -1,4 +1,4 @@
-//! Waiting for a time, and time limits for any future.
+//! Sleeps, and timeouts for any future.
 
 use core::{
     fmt,

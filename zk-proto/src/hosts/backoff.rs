@@ -17,7 +17,7 @@ use crate::rng::Rng;
 /// * The first dial after a disconnect is immediate, if the connection had answered a request and
 ///   lasted for a second, and the server has not violated the protocol.
 /// * Within a round, the delay between dials is random, up to `initial`.
-/// * Between rounds there is a *pause*. Its upper bound starts at `initial`, and doubles with each
+/// * Between rounds, the client pauses. The upper bound starts at `initial`, and doubles with each
 ///   round up to `max`. The actual pause is between half of that bound and all of it.
 ///
 /// If `initial` is zero, there are no pauses.

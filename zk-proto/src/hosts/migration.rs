@@ -3,7 +3,7 @@
 //! After a change, the clients must be spread evenly again, without communicating, and with as few
 //! of them moving as possible. So each client makes a random choice, with probabilities that give
 //! the right result over all clients. This is the rule of ZooKeeper's own clients (ZOOKEEPER-1355).
-//! *Kept* servers are in both lists, and *added* ones only in the new list:
+//! The choice depends on whether the new list keeps the client's server:
 //!
 //! | from n to m servers | the client's server is kept | the client's server is removed |
 //! |---|---|---|

@@ -1,6 +1,6 @@
 //! Records that servers send.
 //!
-//! The *type* of a result in a multi is the operation code in its header.
+//! In a multi, the `type` in a result's header is an operation code.
 
 use alloc::vec::Vec;
 

@@ -1,4 +1,4 @@
-//! Bounds guards by their *proof*: the latest request that a quorum has committed.
+//! Ends guards one session timeout after the latest *proof*: a request that a quorum has committed.
 //!
 //! A leader that is cut off answers handshakes, heartbeats and `sync`s alone, for up to `syncLimit`
 //! ticks. The other servers may notice first, elect a new leader, and expire the session meanwhile.

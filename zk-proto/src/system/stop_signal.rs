@@ -1,4 +1,4 @@
-//! The listener behind the `stop_signal` of the adapters.
+//! The signal listener for the adapters' `stop_signal`.
 //!
 //! It has a thread of its own, so that a second signal ends even a process whose runtime is blocked.
 

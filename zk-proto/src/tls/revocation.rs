@@ -1,7 +1,7 @@
 //! Checks certificate chains against certificate revocation lists (CRLs; RFC 5280, section 5).
 //!
-//! A CRL's *scope* (its issuing distribution point) says which of a CA's certificates it covers.
-//! For each CA key and scope, the newest CRL is the *effective* one. webpki alone would use only
+//! A CRL's scope (its issuing distribution point) says which of a CA's certificates it covers.
+//! For each CA key and scope, only the newest CRL is effective. webpki alone would use only
 //! the first CRL under the CA's name.
 
 use core::{cmp::Reverse, iter};

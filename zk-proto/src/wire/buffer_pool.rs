@@ -4,7 +4,7 @@
 //! system, and the next frame causes page faults, which cost more than all copying.
 //!
 //! The caller reads from its socket into a buffer, `input`, and frames are slices of that buffer.
-//! The pool *lends* a large buffer by replacing `input` with it. The pool takes a used-up buffer
+//! The pool lends a large buffer by replacing `input` with it. The pool takes a used-up buffer
 //! back, and lends it again once all its frames are dropped. An idle caller clears the pool.
 //!
 //! Suppose that a client reads many nodes of 300 kB. After the first reply, the pool keeps that

@@ -1,6 +1,6 @@
 //! Bytes on the wire: jute primitives and frames.
 //!
-//! ZooKeeper's records are written in *jute*: big-endian integers, one-byte booleans, strings,
+//! ZooKeeper's records are encoded in jute: big-endian integers, one-byte booleans, strings,
 //! buffers and vectors with a 32-bit length in front, where a length of −1 is null. Null and empty
 //! are different values and are kept apart here.
 //!

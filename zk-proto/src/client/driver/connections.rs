@@ -1,8 +1,8 @@
-//! Keeps the connections that a machine wants: looks up names and services, and dials addresses.
+//! Opens the connections that a machine wants: looks up names and services, and dials addresses.
 //!
 //! A [`Machine`] wants at most two connections: the link, on which the session runs, and a
-//! short-lived probe. A link to a service only looks up its servers; the machine then wants a link
-//! to one of them.
+//! short-lived probe. For an SRV service name, the driver only looks up the servers. The machine
+//! then wants a link to one of them.
 
 use core::task::{Context, Poll};
 

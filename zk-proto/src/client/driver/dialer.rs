@@ -1,4 +1,4 @@
-//! Names for the futures that look up and dial servers.
+//! Names the types of the futures that look up and dial servers.
 //!
 //! The driver stores these futures, and must be `Send` exactly when they are, which rules out trait
 //! objects. Their concrete types come from async functions and cannot be named, so the trait

@@ -1,12 +1,12 @@
-//! Chooses how much spare capacity (*room*) the read buffer has before each read.
+//! Chooses how much spare capacity the read buffer has before each read.
 //!
-//! Much room saves system calls under load. Little room keeps a thousand idle sessions cheap.
+//! A large buffer saves system calls under load. A small one keeps a thousand idle sessions cheap.
 //!
-//! | event | new target for the room |
+//! | event | new target for the spare capacity |
 //! |---|---|
-//! | a read fills the room | 1 KiB if idle, otherwise four times as much, up to 256 KiB |
+//! | a read fills the buffer | 1 KiB if idle, otherwise four times as much, up to 256 KiB |
 //! | 16 reads in a row use at most a quarter of the target | a quarter, down to 1 KiB |
-//! | only heartbeats arrive between two of the driver's timeouts | 64 bytes (*idle*) |
+//! | only heartbeats arrive between two of the driver's timeouts | 64 bytes; the buffer is then idle |
 
 use bytes::BytesMut;
 

@@ -1,5 +1,5 @@
-//! Keeps the server list of a `dns-srv://` connect string up to date. A *service* is the DNS name
-//! whose SRV records list the servers.
+//! Keeps the server list of a `dns-srv://` connect string up to date, from the SRV records of its
+//! service name.
 
 use core::{
     future::Future,

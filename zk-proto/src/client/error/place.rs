@@ -1,4 +1,4 @@
-//! Where an error has occurred: in which operation, and at which path.
+//! The context of an error: its operation and its path.
 
 use core::fmt;
 

@@ -1,7 +1,8 @@
-//! Keeps a closing client open while a closure of `run_blocking` or `lead_blocking` runs.
+//! Delays the close while a closure of `run_blocking` or `lead_blocking` runs.
 //!
-//! Closing the session would start the next holder beside the closure. So `close` first only tells
-//! the closures to stop. The client works as before meanwhile, so they can store their progress.
+//! If the session closed, the next holder would start while the closure still runs. So `close`
+//! first tells the closures to stop. Until they do, the client stays usable, so that they can store
+//! their progress.
 
 use core::fmt;
 use std::{io, sync::Arc};

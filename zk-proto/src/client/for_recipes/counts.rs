@@ -1,4 +1,4 @@
-//! What a client's recipes count for its [`Metrics`].
+//! The recipes' counters in a client's [`Metrics`].
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Remembers which paths of locks a client has created, to tell fixed paths from those for one use.
+//! Remembers which lock paths a client has created, to tell reused paths from single-use ones.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -3,8 +3,8 @@
 //! A server withholds a watch event if an ACL denies the client read access to the node. So recipes
 //! periodically read the `Stat` of the nodes that they watch: see [`Config::recheck_interval`].
 //!
-//! Before a recheck, a recipe sleeps for a random pause, and then waits for its turn in a queue
-//! that limits the rate of the whole client.
+//! Before a recheck, a recipe sleeps for a random time. It then waits in a queue that limits the
+//! recheck rate of the whole client.
 
 use core::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The part of the client's state that only recipes use, and how it follows the session.
+//! The part of the client's state that only recipes use, and its updates when the session changes.
 
 use core::task::Waker;
 use std::{collections::BTreeSet, sync::Arc};

@@ -1,7 +1,8 @@
-//! Keeps a closing client from starting the next holder beside running work.
+//! Delays the close while guarded work is being polled, so that the next holder does not overlap
+//! it.
 //!
 //! A *step* is one poll of the work of `run` or `lead`. Nothing can interrupt it. Work that waits
-//! at an `.await` is in no step, and takes no further one once the client closes.
+//! at an `.await` does not delay the close, because it is not polled again once the client closes.
 
 use core::{
     future::poll_fn,

@@ -1,5 +1,5 @@
-//! Tells the guard of a lock or leadership whether it can rely on its session, even if the
-//! driver has not run. Tells the guard's background task when, and why, to presume it lost.
+//! Decides whether the guard of a lock or leadership is still valid, even if the driver has not
+//! run. Also tells the guard's background task when, and why, to presume the guard lost.
 //!
 //! A client that is cut off cannot hear that its session has expired. So all guards are presumed
 //! lost when the session's latest confirmation lapses (see `session::liveness`). The safety margin

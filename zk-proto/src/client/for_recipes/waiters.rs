@@ -1,15 +1,15 @@
 //! Withdraws the waiters of a program that hangs.
 //!
-//! The standby keeps the session of a blocked runtime, and with it every node. A *waiter* owns nodes
-//! that the program has not been given, such as a place in a lock's queue. If nothing runs it, it
-//! would win and block all other clients.
+//! The standby keeps the session of a blocked runtime alive, and with it every ephemeral node. That
+//! includes the nodes of pending calls, such as a waiter's node in a lock's queue. A waiter that is
+//! never polled would get the lock, and block all other clients.
 //!
 //! So during a takeover, the standby also probes each waiter: it wakes the waiter's task, and a poll
 //! is the answer. A waiter that another thread polls therefore keeps its place.
 //!
 //! A waiter that answers after its withdrawal shows that the program is slow rather than hung. If
-//! each of its long steps withdrew its waiters, it would never win. So from then on, the client
-//! tolerates twice as long an absence.
+//! every long stall withdrew its waiters, the program would never get a lock. So from then on, the
+//! client waits twice as long for an answer.
 
 use core::{
     fmt, mem,

@@ -1,4 +1,4 @@
-//! Tells a missing node from a missing chroot.
+//! Distinguishes a missing node from a missing chroot.
 //!
 //! Below a mistyped chroot, every node is missing. A view would look empty, and a barrier open. So
 //! until the client has found the chroot of the connect string, it sends an `exists` for it ahead of

@@ -1,7 +1,7 @@
-//! The paths of requests that were [sent](crate::client::Call::send), for their errors.
+//! Stores the paths of requests from [`send`](crate::client::Call::send), for error messages.
 //!
 //! An awaited call still has its request when it fails. The future of a sent call borrows nothing,
-//! so the client copies the path. The copies stand in a table beside the requests' slots, and a
+//! so the client copies the path. The copies are in a table beside the requests' slots, and a
 //! short path needs no allocation.
 
 use super::slots::{KEPT_SLOTS, Key};

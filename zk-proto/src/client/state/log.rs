@@ -1,7 +1,7 @@
-//! Where a client's events go: to the adapter's [`LogThread`], or directly to the subscriber.
+//! Passes a client's log events to the adapter's [`LogThread`], or directly to the subscriber.
 //!
-//! A driver without such a thread logs in place. That is an event loop of the program's own, or a
-//! test in virtual time, whose log must not depend on the order of threads.
+//! Two kinds of driver have no such thread: a program's own event loop, and a test in virtual time,
+//! whose log must not depend on thread scheduling.
 
 #[cfg(not(feature = "tracing"))]
 pub(crate) use off::Log;

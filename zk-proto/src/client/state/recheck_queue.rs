@@ -1,7 +1,7 @@
 //! The order in which recipes may recheck their watched nodes.
 //!
 //! To limit the rate of these reads, only the first timer in the main queue runs. The timers of
-//! cache recipes wait in a second queue, and are *admitted* to the main one, one at a time. So a
+//! cache recipes wait in a second queue, and move to the main queue one at a time. So a
 //! lock's recheck that is queued after those of 100 caches waits for only one of them.
 
 use std::collections::BTreeMap;

@@ -1,8 +1,8 @@
-//! The log of the session's latest states, such as `Connected`. Its *readers* are the streams that
-//! `Client::states` returns.
+//! The log of the session's latest states, such as `Connected`. The streams from `Client::states`
+//! read it.
 //!
-//! States are numbered from 0, and keep their numbers when older ones are dropped. A reader's
-//! *position* is the number of the next state to read.
+//! States are numbered from 0, and keep their numbers when older ones are dropped. Each reader
+//! stores the number of its next state.
 
 use core::task::Waker;
 use std::collections::VecDeque;

@@ -1,4 +1,4 @@
-//! Reports the failures of *unobserved* writes: those from `Call::send` whose future was dropped.
+//! Reports the failure of a write from `Call::send` whose future was dropped.
 //!
 //! No caller gets such an error, so the client logs it. A write that no server has answered also
 //! counts as abandoned, which makes `close` fail.

@@ -1,4 +1,4 @@
-//! Tells when guards lapse.
+//! Computes when guards lapse.
 //!
 //! Only a reply can confirm the session (see `liveness`). Other incoming bytes do not show that the
 //! server hears the client. Suppose that the session timeout is 10 s, the safety margin is 1 s, and

@@ -1,4 +1,4 @@
-//! Detects when a write can still *land* (be applied) after the loss of its link to the server.
+//! Detects when a write can still be applied after its connection was lost.
 //!
 //! The leader refuses writes from a server that no longer owns the session. So after a `sync` on
 //! the next link, a lost write normally has either been applied, or never will be. The exception:
@@ -7,7 +7,7 @@
 //! 2. It reconnects to A, abandons the unanswered handshake, and moves to server B.
 //! 3. A recovers, and forwards both the `create` and the handshake.
 //! 4. The leader queues the `create`, but handles the handshake at once. So A owns the session
-//!    again when the `create` is checked, and the `create` lands.
+//!    again when the `create` is checked, and the `create` is applied.
 //!
 //! This file records steps 1 and 2. Behind a balancer, any address may lead to A, so every
 //! abandoned handshake counts. `recipes::lost_write` has the remedies.
@@ -49,7 +49,7 @@ pub(crate) struct Stall {
 pub(in crate::session) struct LateWrites {
     /// The latest link that was lost with writes in flight.
     last: LostLink,
-    /// The latest such link after which the client abandoned a handshake. Its writes may land.
+    /// The latest such link after which the client abandoned a handshake. Its writes may be late.
     may_land: Option<LostLink>,
 }
 

@@ -143,8 +143,8 @@ impl<T, W: Clone> Session<T, W> {
 /// A silent server may be dead or only slow. Waiting long for a dead one lets the session expire,
 /// but short attempts never reach a slow one.
 ///
-/// So the *ordinary* limit for a silent server varies by round. With three servers and a 10 s
-/// session timeout, it repeats in a *cycle* of four rounds:
+/// So the ordinary limit for a silent server varies by round. With three servers and a 10 s
+/// session timeout, it repeats in a cycle of four rounds:
 ///
 /// | round in the cycle | 0 (`BASE_ROUND`) | 1 (`DOUBLE_ROUND`) | 2 | 3 (`LONGEST_ROUND`) |
 /// |---|---|---|---|---|
@@ -271,7 +271,7 @@ impl<T, W: Clone> Session<T, W> {
 
 /// Returns how long an attempt in this `round` may take, until its connection is ready.
 ///
-/// The rounds of a cycle allow 1, 2, 1 and 4 times a server's *share* of the session timeout. The
+/// The rounds of a cycle allow 1, 2, 1 and 4 times a server's share of the session timeout. The
 /// longer limits reach slow servers. The short ones keep dead servers from delaying the connection
 /// to one that has recovered.
 fn link_timeout(config: &Config, session_timeout: Duration, servers: usize, round: usize) -> Duration {

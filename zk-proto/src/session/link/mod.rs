@@ -1,7 +1,7 @@
 //! One link: from dialling a server to the loss of its connection.
 //!
-//! A dial is also called an *attempt*. A *round* is one dial of each server. A server that did not
-//! answer its last attempt is *silent*.
+//! The session dials the servers in [rounds](crate::Backoff). A server that did not answer the last
+//! connection attempt is *silent*.
 //!
 //! * [`phase`] lists the phases of a link, and the state that each owns. Begin reading there.
 //! * [`dial`] opens a link, with time limits from [`time_left`] and `timeout_fractions`.

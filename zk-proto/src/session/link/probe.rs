@@ -10,8 +10,8 @@
 //! | a server keeps closing connections | `IsServing` | report its status |
 //! | all servers keep closing handshakes | `LastZxid` | detect servers behind the session |
 //!
-//! A server closes a handshake without a response if it has no leader, or if it is *behind*: its
-//! last zxid is older than the session's. Only a probe tells these apart.
+//! A server closes a handshake without a response if it has no leader, or if it is behind the
+//! session's last zxid. Only a probe tells these apart.
 //!
 //! # Confirming a rejection
 //!

@@ -1,4 +1,4 @@
-//! Refuses a standalone server in a list of several.
+//! Refuses a standalone server if the connect string lists several servers.
 //!
 //! Standalone servers share no data, so clients of two of them would both get the same lock. A new
 //! session therefore reads the ensemble's configuration before its link becomes ready.

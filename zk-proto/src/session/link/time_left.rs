@@ -275,9 +275,9 @@ mod tests {
 
     /// Asserts the back-off in milliseconds, for many seeds.
     ///
-    /// The *ordinary* back-off, here 5 s, is the one that the client would use if the session could
-    /// not expire. If the time left requires a lower limit, the client waits a random 50 to 100 %
-    /// of that limit, so that clients do not all dial at once.
+    /// If the session could not expire, the client would use its ordinary back-off, here 5 s. If
+    /// the time left requires a lower limit, the client waits a random 50 to 100 % of that limit,
+    /// so that clients do not all dial at once.
     #[track_caller]
     fn assert_backoff(time_left: TimeLeft, round: Round, expected_ms: core::ops::RangeInclusive<u128>) {
         let ordinary = Duration::from_secs(5);
@@ -287,7 +287,7 @@ mod tests {
         }
     }
 
-    /// The *interval* from one round's start to the next is half of the budget, so that another
+    /// The interval from one round's start to the next is half of the budget, so that another
     /// round still fits. After a round, the back-off is limited to the interval minus the round's
     /// duration.
     #[test]
@@ -370,7 +370,7 @@ mod tests {
         }
     }
 
-    /// A client can *take over* a session that another process has created. It does not know when
+    /// A client can take over a session that another process has created. It does not know when
     /// that process last reached a server, so far less than 16 s may be left. The attempt and the
     /// back-off are therefore each limited to a quarter of the timeout.
     #[test]

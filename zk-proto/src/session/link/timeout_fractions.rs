@@ -6,7 +6,7 @@
 //!
 //! * An attempt may take 6 s / 4 = 1.5 s: there is one part for each server, and one for a retry.
 //!   (Silent servers share a part.)
-//! * A round starts every 6 s / 2 = 3 s: the *round interval*.
+//! * The interval between the starts of two rounds is 6 s / 2 = 3 s.
 //!
 //! [`time_left`](super::time_left) recomputes these times as the budget shrinks. This file has
 //! their bounds, in four groups: before expiry, with guards, after a takeover, and after expiry.
@@ -101,7 +101,7 @@ pub(super) const MAX_ROUND_INTERVAL_AFTER_TAKEOVER: Fraction = Fraction::one_ove
 pub(super) const MAX_SINGLE_SERVER_ATTEMPT_AFTER_TAKEOVER: Fraction = Fraction::one_over(4);
 
 // After expiry: the session's time has run out. But if the whole ensemble was down, it keeps its
-// old sessions for a *grace period* of one timeout after its restart. To resume the session then,
+// old sessions for a grace period of one timeout after its restart. To resume the session then,
 // the client has to complete a round within that period, even if every attempt times out.
 
 /// The time limit for the attempt at the favoured server in each round (5 s). The servers take

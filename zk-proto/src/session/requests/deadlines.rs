@@ -13,8 +13,7 @@ use crate::{
     session::{Event, RequestError, Sent, Session, link::phase::Phase},
 };
 
-/// A limit is *stale* once its request has finished. The heap is compacted only if it has more
-/// stale limits than this.
+/// The heap is compacted only if it has more stale limits, those of finished requests, than this.
 const MAX_IGNORED_STALE: usize = 64;
 
 /// The time limits. `None` until there is one, so a session without any stays small.

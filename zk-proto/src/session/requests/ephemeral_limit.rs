@@ -1,12 +1,12 @@
-//! Holds back a create that would make the transaction that ends the session too large.
+//! Delays or refuses an ephemeral create that would make the `closeSession` transaction too large.
 //!
 //! The session's own count is an upper bound. It includes nodes that other clients have deleted,
 //! and creates that were lost. So a request that seems not to fit waits at the front of the send
 //! queue, while the session asks the server for its nodes. Only then is it refused.
 //!
-//! That list is large, and recipes retry a refused create. So a *recount* that has found the
-//! session full is reused for a session timeout. One that has made room is not: other clients may
-//! delete the nodes as fast as the session creates them.
+//! That list is large, and recipes retry a refused create. So if a recount shows that the limit is
+//! reached, the session reuses that result for a session timeout. It does not reuse a recount that
+//! has made room, because other clients may delete the nodes as fast as the session creates them.
 
 use alloc::vec::Vec;
 

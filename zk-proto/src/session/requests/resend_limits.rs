@@ -6,13 +6,13 @@
 //! too. Without a limit, the session would never get any other work done. The same happens if the
 //! server refuses the size of a request, or runs out of memory for its reply.
 //!
-//! One such disconnect looks like a server restart. So the session counts each request's *losses*:
-//! the connections that were lost while the request was in flight. It escalates with the count:
+//! One such disconnect looks like a server restart. So for each request, the session counts the
+//! connection losses while it was in flight. It escalates with the count:
 //!
 //! | losses of a read | what the session does |
 //! |---|---|
 //! | 1 | resends the read together with other requests |
-//! | 2 to 5 | resends the read *alone*, with no other request in flight, to isolate the cause |
+//! | 2 to 5 | resends the read alone, with no other request in flight, to isolate the cause |
 //! | 6 or more | fails the read with `LostRepeatedly` |
 //!
 //! The read fails only if the last connection had answered some request, and so was not broken from
@@ -21,7 +21,7 @@
 //! # Retried writes
 //!
 //! A write can cause disconnects too, but the session does not resend it. The write fails, and a
-//! recipe may retry it as a new request. So the recipe counts the losses, and *marks* each retry
+//! recipe may retry it as a new request. So the recipe counts the losses, and marks each retry
 //! with its count ([`Session::mark_last_request_as_retry`]). For a marked write, `LostRepeatedly`
 //! is not final: it tells the recipe to count another loss. If a write is always lost:
 //!
@@ -241,7 +241,7 @@ impl<T, W: Clone> Session<T, W> {
 /// restart. If it resent the request, it would crash the next server too, and an ensemble of three
 /// would lose its quorum.
 ///
-/// So the session *measures* a lost `multiRead` of many nodes first:
+/// So before it resends a lost `multiRead` of many nodes, the session measures those nodes:
 ///
 /// 1. `measure_lost_reads` queues an `exists` for each node, in front of the `multiRead`. The reply
 ///    to an `exists` is small, and its `Stat` has the size of the node.

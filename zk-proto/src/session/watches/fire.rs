@@ -4,7 +4,8 @@
 //!
 //! 1. the one-shot and persistent watches on `/a/b`;
 //! 2. the recursive watches on `/a/b`, `/a` and `/`;
-//! 3. watches on `/a`, as a *derived* `NodeChildrenChanged`, if `/a` has a recursive watch.
+//! 3. watches on `/a`, as a `NodeChildrenChanged` that the session derives, if `/a` has a recursive
+//!    watch.
 //!
 //! Step 3 exists because before 3.9, a recursive watch replaces a child or persistent watch on the
 //! server, yet gets no `NodeChildrenChanged`. Nor does it report unreadable children, so

@@ -2,7 +2,7 @@
 //!
 //! A server forgets every watch when the connection breaks. So this registry is the authority, and
 //! the server's copy a cache: after each handshake, [`replay`] says which watches to set again. A
-//! one-shot watch leaves the registry when it fires, *before* its event is queued, so setting it
+//! one-shot watch leaves the registry when it fires, before its event is queued, so setting it
 //! again from the event handler is an ordinary request.
 //!
 //! A server has four watch [`lists`]: data, child, persistent and recursive. If three callers watch
@@ -11,7 +11,7 @@
 //!
 //! Before 3.9, setting a watch can replace another on the same path (ZOOKEEPER-4466). So where a
 //! persistent or recursive watch can supply a new watch's events, the session does not set the new
-//! one on the server. The existing watch *carries* it, and is its *carrier*.
+//! one on the server. The existing watch is then the new one's *carrier*.
 //!
 //! * [`adding`] requests a watch and handles the reply, and [`removal`] removes it.
 //! * [`fire`] finds the watches that get an event.
@@ -79,8 +79,8 @@ impl<W> Deref for Watches<W> {
 
 /// `W` is the caller's handle for a watch, which is returned with each event.
 pub(super) struct Registry<W> {
-    /// The callers' watches, by `WatchId`. Those of one path form a linked list, grouped by kind
-    /// and *state*: their `stage`, and whether they are carried.
+    /// The callers' watches, by `WatchId`. Those of one path form a linked list, grouped by kind,
+    /// by `stage`, and by whether they have a carrier.
     slots: Slots<W>,
     /// For each path, its first watch in `slots`, and the server's lists that it is or may be on.
     paths: Paths,

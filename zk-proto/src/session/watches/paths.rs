@@ -1,4 +1,4 @@
-//! Interns the watched paths. A path's *number*, or `PathKey`, is the index of its record.
+//! Interns the watched paths. A path's `PathKey` is the index of its record.
 //!
 //! There may be a hundred thousand, so they are packed into one string. Forgotten paths leave
 //! holes, which are closed when they take up more than half of it.

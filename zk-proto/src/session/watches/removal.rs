@@ -9,7 +9,7 @@
 //! * Setting a watch can overwrite another's entry. A carrier avoids that, and must stay on the
 //!   server even after its own caller has dropped it.
 //!
-//! An overloaded server may *throttle* (refuse) a removal, which then waits in
+//! An overloaded server may refuse a removal as throttled. The removal then waits in
 //! [`ThrottledRemovals`]. Callers may watch the path again during the back-off. So the session does
 //! not resend the request, but decides anew which lists are unused.
 

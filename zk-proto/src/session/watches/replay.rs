@@ -1,7 +1,7 @@
 //! Replays the session's watches after a reconnect.
 //!
 //! A server forgets the watches of a closed connection. So the session sends them to the next
-//! server in `setWatches` frames: the *replay*. Each frame has a zxid, `since`, up to which all
+//! server in `setWatches` frames. Each frame has a zxid, `since`, up to which all
 //! events were delivered. If a node has changed after that, the server fires its one-shot watches
 //! at once, but not its persistent ones.
 //!

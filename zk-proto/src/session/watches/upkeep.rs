@@ -1,10 +1,10 @@
 //! Passes watch events and replies to the [`Registry`] of the callers' watches (`self.watches`),
 //! and sends the requests that keep the server's watches in line with it:
 //!
-//! * `removeWatches` for an *unused* watch, such as one that its caller has dropped while the
+//! * `removeWatches` for an unused watch, such as one that its caller has dropped while the
 //!   `getData` was in flight.
-//! * `setWatches` for a *missing* watch. For example, before 3.9, a new recursive watch
-//!   [replaces](super::adding) a child watch on its path.
+//! * `setWatches` for a watch that is missing on the server. For example, before 3.9, a new
+//!   recursive watch [replaces](super::adding) a child watch on its path.
 //! * `exists` and `setWatches` for a [child tracker](super::child_tracking).
 //!
 //! After a reconnect, a persistent watch gets a `Resync` event, or ends if it is unsupported.
