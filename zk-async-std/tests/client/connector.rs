@@ -1,6 +1,7 @@
 //! `Connector`, which opens connections with the caller's function.
 
 use std::{
+    assert_matches,
     io::{self, IoSlice},
     pin::Pin,
     task::{Context, Poll},
@@ -80,7 +81,7 @@ fn connect_error_includes_the_connector_error() -> TestResult {
 
     let refused = task::block_on(builder.with_runtime(connector).connect()).unwrap_err();
 
-    assert!(matches!(refused.kind(), ErrorKind::Connect(_)));
+    assert_matches!(refused.kind(), ErrorKind::Connect(_));
     assert!(refused.to_string().contains("the proxy says no"), "{refused}");
     Ok(())
 }

@@ -7,7 +7,7 @@ mod smol_executor;
 mod stop_signal;
 
 use std::{
-    env,
+    assert_matches, env,
     process::Command,
     thread,
     time::{Duration, Instant},
@@ -82,6 +82,6 @@ fn a_client_keeps_its_session_and_lock_while_all_workers_are_blocked() {
             assert_eq!(guard.status(), LockStatus::Held);
         }
         let error = without_standby.sync("/").await.unwrap_err();
-        assert!(matches!(error.kind(), ErrorKind::Ended { end: End::Expired, .. }), "{error}");
+        assert_matches!(error.kind(), ErrorKind::Ended { end: End::Expired, .. }, "{error}");
     });
 }

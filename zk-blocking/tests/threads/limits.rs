@@ -1,6 +1,9 @@
 //! Timeouts that must end calls in time, and limits of the system.
 
-use std::future::{pending, ready};
+use std::{
+    assert_matches,
+    future::{pending, ready},
+};
 
 use zk_blocking::ErrorCode;
 
@@ -84,7 +87,7 @@ fn a_timeout_fires_while_another_thread_blocks_on_the_socket() {
 
             let elapsed = begin.elapsed();
             server.resume();
-            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error:?}");
+            assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error:?}");
             assert!(limit <= elapsed && elapsed < too_late, "{elapsed:?} for a limit of {limit:?}");
         });
     }
@@ -129,7 +132,7 @@ fn a_timeout_fires_when_the_server_reads_nothing() {
         let wait_time = begin.elapsed();
         let begin = Instant::now();
         let error = client.exists("/").timeout(LIMIT).wait().unwrap_err();
-        assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+        assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
         let request_time = begin.elapsed();
 
         server.resume();

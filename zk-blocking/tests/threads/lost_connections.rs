@@ -4,6 +4,7 @@
 //! that, each wait is limited to `TIMEOUT`, which is no longer than the heartbeat interval.
 
 use std::{
+    assert_matches,
     io::{Read, Write},
     net::{TcpListener, TcpStream},
 };
@@ -28,7 +29,7 @@ fn a_thread_blocked_on_the_socket_notices_a_disconnect() {
             server.resume();
             waiting.join().unwrap().unwrap();
         });
-        assert!(matches!(wait_or_panic(client.exists("/")), Ok(Some(_))));
+        assert_matches!(wait_or_panic(client.exists("/")), Ok(Some(_)));
     }
 }
 

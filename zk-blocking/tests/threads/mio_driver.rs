@@ -3,6 +3,7 @@
 #![cfg(unix)]
 
 use std::{
+    assert_matches,
     io::{BufRead, BufReader, Write},
     net::TcpStream,
     panic::{AssertUnwindSafe, catch_unwind},
@@ -206,7 +207,7 @@ fn a_panicking_waker_ends_the_client_and_the_driver() {
     assert_eq!(event_loop.driver.turn(), Some(End::Closed));
     assert_eq!(event_loop.driver.timeout(), None);
     let error = client.exists("/").wait().unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Ended { .. }), "{error}");
+    assert_matches!(error.kind(), ErrorKind::Ended { .. }, "{error}");
 }
 
 #[test]

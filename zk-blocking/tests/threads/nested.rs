@@ -1,7 +1,7 @@
 //! Blocking waits in combination with futures, wakers, background tasks and thread-local
 //! destructors.
 
-use std::{future::poll_fn, sync::Mutex, task::Poll};
+use std::{assert_matches, future::poll_fn, sync::Mutex, task::Poll};
 
 use crate::{
     PanickingWaker, TIMEOUT, connect, eventually, make_serial_requests, prelude::*, server_and_client, wait_or_panic,
@@ -191,7 +191,7 @@ fn a_panicking_waker_ends_the_client_but_not_the_waiting_thread() {
     while wait_or_panic(states.next()).is_some() {}
 
     let error = wait_or_panic(client.exists("/")).unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::Closed, .. }), "{error}");
+    assert_matches!(error.kind(), ErrorKind::Ended { end: End::Closed, .. }, "{error}");
     eventually(|| server.connections() == 0);
 }
 

@@ -1,8 +1,11 @@
 //! One client, used by many threads.
 
-use std::sync::{
-    Barrier,
-    atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+use std::{
+    assert_matches,
+    sync::{
+        Barrier,
+        atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst},
+    },
 };
 
 use crate::{connect, eventually, make_serial_requests, prelude::*, server_and_client, wait_or_panic};
@@ -152,7 +155,7 @@ fn close_fails_the_request_of_another_waiting_thread() {
         };
         receiver.recv().unwrap();
         wait_or_panic(client.close()).unwrap();
-        assert!(matches!(waiting.join().unwrap().kind(), ErrorKind::Ended { end: End::Closed, .. }));
+        assert_matches!(waiting.join().unwrap().kind(), ErrorKind::Ended { end: End::Closed, .. });
     }
 
     assert_eq!(server.sessions().len(), 1, "only the bystander's session should be left");

@@ -4,7 +4,7 @@
 #![cfg(target_os = "linux")]
 
 use std::{
-    env,
+    assert_matches, env,
     net::{Ipv4Addr, TcpListener, TcpStream},
     process::Command,
 };
@@ -52,6 +52,6 @@ fn traced_child() {
     // Each call wakes the driver, which then checks its socket.
     for _ in 0..10 {
         let error = client.exists("/").timeout(Duration::from_millis(30)).wait().unwrap_err();
-        assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+        assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
     }
 }

@@ -1,7 +1,7 @@
 //! Basic tests of the blocking adapter: waits with timeouts, watch events, large replies,
 //! connectors, and its independence of async runtimes.
 
-use std::{env, io, net::TcpStream, process::Command};
+use std::{assert_matches, env, io, net::TcpStream, process::Command};
 
 use zk_blocking::{Connector, WatchEnd};
 
@@ -116,7 +116,7 @@ fn connect_error_includes_the_connector_error() -> TestResult {
 
     let refused = builder.with_runtime(connector).connect().wait().unwrap_err();
 
-    assert!(matches!(refused.kind(), ErrorKind::Connect(_)));
+    assert_matches!(refused.kind(), ErrorKind::Connect(_));
     assert!(refused.to_string().contains("the proxy says no"), "{refused}");
     Ok(())
 }

@@ -2,7 +2,7 @@
 //!
 //! The client logs in on every connection, so `proxy.cut()` forces a new login.
 
-use std::{fs, net::TcpListener, sync::Arc, time::Duration};
+use std::{assert_matches, fs, net::TcpListener, sync::Arc, time::Duration};
 
 use zk_gssapi::Gssapi;
 use zk_proto::client::{Builder, Client, Error, ErrorKind};
@@ -151,7 +151,7 @@ pub(crate) async fn silent_kdcs_do_not_delay_a_login_with_valid_tickets(adapter:
     // another server's principal, for which it has no ticket, so it has to ask the silent KDC.
     let elsewhere = configs[0].clone().service_principal("zookeeper/elsewhere@EXAMPLE.COM");
     let blocked = clients[0].timeout(Duration::from_secs(1), adapter.connect(&realm.servers, elsewhere)).await;
-    assert!(matches!(blocked.unwrap_err().kind(), ErrorKind::TimedOut { .. }));
+    assert_matches!(blocked.unwrap_err().kind(), ErrorKind::TimedOut { .. });
 
     // `connect_each` asserts that no login is delayed. The first round starts the refreshes, and
     // the second runs while they block.

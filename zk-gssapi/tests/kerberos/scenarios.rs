@@ -1,6 +1,6 @@
 //! The basic Kerberos scenarios, and helpers for all scenarios.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
 use zk_gssapi::Gssapi;
 use zk_proto::{
@@ -168,7 +168,7 @@ pub(crate) async fn without_a_kdc_the_client_keeps_retrying(adapter: impl Adapte
 
     // The client has retried until its connect timeout, instead of failing with `AuthFailed`.
     // The error quotes a failed attempt, where "given up for now" marks a temporary SASL failure.
-    assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error:?}");
+    assert_matches!(error.kind(), ErrorKind::Connect(_), "{error:?}");
     assert!(error.to_string().contains("given up for now: SASL: GSSAPI: "), "{error}");
 }
 

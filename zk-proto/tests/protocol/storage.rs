@@ -12,7 +12,7 @@
 //! A `Tree` replays the records for the nodes in its `Scope`. `Tree::fresh` starts as the tree of a
 //! new server, and `apply` returns the changes that one record makes.
 
-use std::{fs, path::Path};
+use std::{assert_matches, fs, path::Path};
 
 use bytes::BytesMut;
 use zk_proto::{
@@ -257,7 +257,7 @@ fn a_truncated_log_is_reported_unless_it_looks_like_a_shorter_log() {
         assert!(items.iter().zip(&expected).all(|(found, expected)| found == expected));
         match end {
             Ok(()) => assert!(is_undetectable(len), "{len} bytes"),
-            Err(error) => assert!(matches!(error.kind, StorageErrorKind::Truncated { .. }), "{len} bytes: {error}"),
+            Err(error) => assert_matches!(error.kind, StorageErrorKind::Truncated { .. }, "{len} bytes: {error}"),
         }
     }
 }

@@ -2,6 +2,7 @@
 //! trips, no panics, and bounded allocation.
 
 use std::{
+    assert_matches,
     borrow::Borrow,
     fmt::Debug,
     hash::{BuildHasher, RandomState},
@@ -125,8 +126,8 @@ fn a_count_beyond_the_frame_fails_before_anything_is_allocated() {
         assert_eq!(error_without_allocation::<Option<Vec<Option<Text>>>>(&bytes), count_error(4));
         assert_eq!(error_without_allocation::<GetChildrenResponse>(&bytes), count_error(4));
         // Strings and buffers begin with a length in bytes instead of an item count.
-        assert!(matches!(error_without_allocation::<Option<Text>>(&bytes), DecodeErrorKind::Truncated { .. }));
-        assert!(matches!(error_without_allocation::<Option<Bytes>>(&bytes), DecodeErrorKind::Truncated { .. }));
+        assert_matches!(error_without_allocation::<Option<Text>>(&bytes), DecodeErrorKind::Truncated { .. });
+        assert_matches!(error_without_allocation::<Option<Bytes>>(&bytes), DecodeErrorKind::Truncated { .. });
     }
 }
 

@@ -67,6 +67,8 @@ impl ModeReply {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -80,9 +82,9 @@ mod tests {
         assert!(parses_as(&text("follower"), Mode::Follower));
         assert!(parses_as(&text("observer"), Mode::Observer));
         assert!(parses_as(&text("read-only"), Mode::ReadOnly));
-        assert!(matches!(ModeReply::parse(&text("upside-down")), ModeReply::Nothing(_)));
-        assert!(matches!(ModeReply::parse(""), ModeReply::Nothing(_)));
+        assert_matches!(ModeReply::parse(&text("upside-down")), ModeReply::Nothing(_));
+        assert_matches!(ModeReply::parse(""), ModeReply::Nothing(_));
         let idle = "This ZooKeeper instance is not currently serving requests\n";
-        assert!(matches!(ModeReply::parse(idle), ModeReply::NotServing));
+        assert_matches!(ModeReply::parse(idle), ModeReply::NotServing);
     }
 }

@@ -5,7 +5,7 @@
 //! exchanging them. Sessions have the default timeout of 10 s, with a heartbeat every quarter of
 //! it.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use tokio::time::{Instant, timeout};
 use zk_testing::{TestServer, server::Version, tokio::Cluster};
@@ -107,7 +107,7 @@ async fn an_idle_client_notices_a_paused_server_and_comes_back() -> TestResult {
     cluster.resume();
     sleep_secs(60).await;
 
-    assert!(matches!(client.state(), State::Connected { session, .. } if Some(session) != first));
+    assert_matches!(client.state(), State::Connected { session, .. } if Some(session) != first);
     assert_eq!(cluster.sessions().len(), 1);
     assert_eq!(cluster.connections(), 1);
     Ok(())
@@ -240,7 +240,7 @@ async fn builders_configure_the_server_and_its_clients() -> TestResult {
     client.create("/node", b"").await?;
 
     assert!(cluster.get("/app/node").is_some());
-    assert!(matches!(client.state(), State::Connected { timeout, .. } if timeout == Duration::from_secs(6)));
+    assert_matches!(client.state(), State::Connected { timeout, .. } if timeout == Duration::from_secs(6));
     // `getEphemerals` was added in ZooKeeper 3.6.
     assert_eq!(client.get_ephemerals("/").await.unwrap_err().code(), Some(ErrorCode::Unimplemented));
     Ok(())
@@ -287,8 +287,9 @@ macro_rules! check_expiry_at_request {
         assert_eq!($client.exists("/early").await?, None, "only a create triggers the expiry");
         let error = $client.create("/early", b"").await.unwrap_err();
         // The error depends on whether the client learns of the disconnect or the expiry first.
-        assert!(
-            matches!(error.kind(), ErrorKind::Lost | ErrorKind::Ended { end: End::Expired, sent: Sent::Perhaps }),
+        std::assert_matches!(
+            error.kind(),
+            ErrorKind::Lost | ErrorKind::Ended { end: End::Expired, sent: Sent::Perhaps },
             "{error}"
         );
         assert!($server.get("/early").is_none());

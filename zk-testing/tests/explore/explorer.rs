@@ -3,7 +3,7 @@
 //!
 //! `run` panics if any run fails, so calling it is an assertion. `try_run` returns the failure.
 
-use std::{cell::RefCell, collections::BTreeSet, time::Duration};
+use std::{assert_matches, cell::RefCell, collections::BTreeSet, time::Duration};
 
 use tokio::time::sleep;
 use zk_testing::tokio::{Cluster, Explorer, Fault, explore};
@@ -94,7 +94,7 @@ fn the_server_follows_the_rules_of_an_unconfigured_real_one() {
         for (asked, granted) in [(1, 4), (60, 40)] {
             let builder = zk_tokio::builder("zk")?.session_timeout(Duration::from_secs(asked));
             let state = cluster.connect_with(builder).await?.state();
-            assert!(matches!(state, State::Connected { timeout, .. } if timeout.as_secs() == granted));
+            assert_matches!(state, State::Connected { timeout, .. } if timeout.as_secs() == granted);
         }
         let client = set_up_nodes(&cluster, &[("/list/a", ""), ("/list/b", ""), ("/list/c", "")]).await?;
         // TTL nodes are disabled.

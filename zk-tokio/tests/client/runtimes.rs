@@ -1,7 +1,7 @@
 //! Tokio-specific tests: runtime flavours, the paused clock, the ways to connect and their errors,
 //! and spawning the driver.
 
-use std::{io, time::Duration};
+use std::{assert_matches, io, time::Duration};
 
 use tokio::{
     io::BufStream,
@@ -38,7 +38,7 @@ fn an_invalid_connect_string_is_refused() {
     one_thread().block_on(async {
         for servers in ["", "host:0", "host:port", "/app", "host/app/"] {
             let error = zk_tokio::connect(servers).await.unwrap_err();
-            assert!(matches!(error.kind(), ErrorKind::ConnectString(_)), "{servers}: {error:?}");
+            assert_matches!(error.kind(), ErrorKind::ConnectString(_), "{servers}: {error:?}");
         }
     });
 }
@@ -137,7 +137,7 @@ async fn connect_error_includes_the_connector_error() -> Result<(), Box<dyn std:
 
     let refused = zk_tokio::builder("zk1.not-known-here")?.with_runtime(connector).connect().await.unwrap_err();
 
-    assert!(matches!(refused.kind(), ErrorKind::Connect(_)));
+    assert_matches!(refused.kind(), ErrorKind::Connect(_));
     let expected = "connector: the proxy says no; cause: the connection to zk1.not-known-here:2181 failed";
     assert!(refused.to_string().ends_with(expected), "{refused}");
     Ok(())

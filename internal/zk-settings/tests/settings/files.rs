@@ -1,6 +1,6 @@
 //! Settings from TOML and JSON, how sources combine, and their effect on the client.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use zk_blocking::{Acl, AuthInfo, State, Wait, acl::Perms};
 use zk_settings::{MAX_FILE_BYTES, Password, Sasl, Settings};
@@ -35,7 +35,7 @@ fn settings_apply_to_the_client() {
 
     let client = connect(&settings).unwrap();
 
-    assert!(matches!(client.state(), State::Connected { timeout, .. } if timeout == Duration::from_secs(7)));
+    assert_matches!(client.state(), State::Connected { timeout, .. } if timeout == Duration::from_secs(7));
     client.create("/a", b"").wait().unwrap();
     assert_eq!(client.get_acl("/a").wait().unwrap().0, [Acl::sasl(Perms::ALL, "bob"), Acl::anyone(Perms::READ)]);
     let ids = format!("{:?}", client.who_am_i().wait().unwrap());
@@ -52,7 +52,7 @@ fn a_request_has_the_timeout_of_the_settings() {
     server.pause();
 
     let error = client.get_data("/").wait().unwrap_err();
-    assert!(matches!(error.kind(), zk_blocking::ErrorKind::TimedOut { .. }), "{error}");
+    assert_matches!(error.kind(), zk_blocking::ErrorKind::TimedOut { .. }, "{error}");
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn higher_settings_replace_lower_ones_and_their_alternatives() {
     assert_eq!(both.servers, "b".parse().ok());
     assert_eq!(both.close_timeout, Some(Duration::from_secs(1)));
     assert_eq!(both.auth, [AuthInfo::new("ip", b"2")]);
-    assert!(matches!(both, Settings { sasl: Some(Sasl::Kerberos(_)), jaas: None, .. }));
+    assert_matches!(both, Settings { sasl: Some(Sasl::Kerberos(_)), jaas: None, .. });
     // Setting `ca` or `key_store` implies TLS, so `higher` also overrides `enabled = false`.
     assert_eq!(
         both.tls,

@@ -1,5 +1,7 @@
 //! Parsing SASL logins from `jaas.conf`.
 
+use std::assert_matches;
+
 use zk_settings::{Sasl, SettingsError};
 
 use crate::support::{assert_error_contains, encoding_variants};
@@ -146,7 +148,7 @@ fn tickets_that_cannot_be_renewed_cause_a_warning() {
 
     let settings = settings.resolve().unwrap();
 
-    assert!(matches!(settings.sasl, Some(Sasl::Kerberos(_))));
+    assert_matches!(settings.sasl, Some(Sasl::Kerberos(_)));
     assert!(settings.warnings()[0].reason().starts_with("renewTGT: this client cannot renew"));
 }
 

@@ -1,6 +1,7 @@
 //! A library that depends only on `zk-proto` must compile, and run with the client of each adapter.
 
 use std::{
+    assert_matches,
     future::{Ready, ready},
     time::Duration,
 };
@@ -18,7 +19,7 @@ async fn stat(client: &Client, path: &str) -> Result<Stat, Error> {
 async fn library(client: Client) -> Result<(), Error> {
     let (path, _) = client.create("/node-", b"abc").sequential().await?;
 
-    assert!(matches!(client.state(), State::Connected { .. }));
+    assert_matches!(client.state(), State::Connected { .. });
     // `timeout` accepts a call as well as an ordinary future, whose type the caller may spell out.
     assert_eq!(client.timeout(LIMIT, client.get_data(&path)).await?.0, "abc");
     assert_eq!(client.timeout::<_, _, Ready<Result<u8, Error>>>(LIMIT, ready(Ok(7))).await?, 7);

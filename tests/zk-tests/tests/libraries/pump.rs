@@ -4,6 +4,7 @@
 //! to handle, such as events from new input. The loop must then take another turn.
 
 use std::{
+    assert_matches,
     io::ErrorKind,
     pin::pin,
     sync::{
@@ -78,10 +79,7 @@ fn a_session_works_with_reads_and_writes_of_any_size() {
 
             let RunOutcome { next, dials } = server.run_until_idle(&mut session, &mut pump, behaviour);
 
-            assert!(
-                matches!(next, Next::Wait { timeout: Some(_), read: true, write: false }),
-                "{behaviour:?}: {next:?}"
-            );
+            assert_matches!(next, Next::Wait { timeout: Some(_), read: true, write: false }, "{behaviour:?}: {next:?}");
             assert_eq!(dials, 1, "{behaviour:?}");
             let Events { connects, reads } = drain_events(&mut session);
             assert_eq!(connects, 1, "{behaviour:?}");
@@ -90,7 +88,7 @@ fn a_session_works_with_reads_and_writes_of_any_size() {
 
             session.close();
             let RunOutcome { next, .. } = server.run_until_idle(&mut session, &mut pump, behaviour);
-            assert!(matches!(next, Next::End(End::Closed)), "{behaviour:?}: {next:?}");
+            assert_matches!(next, Next::End(End::Closed), "{behaviour:?}: {next:?}");
             assert_eq!(pump.streams().count(), 0);
         }
     }
@@ -123,7 +121,7 @@ fn a_slow_loop_with_input_in_every_turn_sends_requests_and_heartbeats() {
         server.run_until_idle(&mut writer, &mut writers_pump, behaviour);
         drain_events(&mut writer);
 
-        assert!(matches!(pump.turn(&mut watcher, server.now()), Next::Work), "pass {pass}");
+        assert_matches!(pump.turn(&mut watcher, server.now()), Next::Work, "pass {pass}");
         while let Some(event) = watcher.poll_event() {
             match event {
                 Event::Watch { .. } => watch_events += 1,
@@ -223,10 +221,10 @@ fn a_pump_does_not_wait_after_a_request_has_failed_without_being_sent() {
     let container = Create2::new("/a", b"").mode(CreateMode::Container);
     session.submit(&container, OTHER_TAG, SubmitOptions::default()).unwrap();
 
-    assert!(matches!(pump.turn(&mut session, server.now()), Next::Work));
+    assert_matches!(pump.turn(&mut session, server.now()), Next::Work);
 
-    assert!(matches!(session.poll_event(), Some(Event::Reply { result: Err(_), .. })));
-    assert!(matches!(pump.turn(&mut session, server.now()), Next::Wait { .. }));
+    assert_matches!(session.poll_event(), Some(Event::Reply { result: Err(_), .. }));
+    assert_matches!(pump.turn(&mut session, server.now()), Next::Wait { .. });
 }
 
 #[test]
@@ -264,7 +262,7 @@ fn a_pump_calls_an_overridden_poll_action() {
 
     let next = Pump::<Stream>::default().turn(&mut Ended, Instant::ORIGIN);
 
-    assert!(matches!(next, Next::End(End::Closed)), "{next:?}");
+    assert_matches!(next, Next::End(End::Closed));
 }
 
 #[test]
@@ -279,7 +277,7 @@ fn a_failed_connect_reports_the_error_of_the_stream() {
 
     let RunOutcome { next, dials } = server.run_until_idle(&mut session, &mut Pump::default(), behaviour);
 
-    assert!(matches!(next, Next::Wait { timeout: Some(_), .. }), "{next:?}");
+    assert_matches!(next, Next::Wait { timeout: Some(_), .. });
     assert!(dials >= 1);
     let Some(Event::LinkFailed { cause, .. }) = session.poll_event() else { panic!("expected LinkFailed") };
     assert_eq!(cause, DisconnectReason::Transport("connection refused".into()));
@@ -413,7 +411,7 @@ fn a_new_request_wakes_the_loop_and_completes() {
     server.run_until_idle(&mut driver, &mut pump, StreamBehaviour::default());
 
     let outcome = created.as_mut().poll(&mut Context::from_waker(Waker::noop()));
-    assert!(matches!(outcome, Poll::Ready(Ok(_))), "{outcome:?}");
+    assert_matches!(outcome, Poll::Ready(Ok(_)));
 }
 
 /// Other threads can give a client's driver new requests at any time. Without a waker, the loop has

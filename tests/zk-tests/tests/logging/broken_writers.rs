@@ -1,6 +1,7 @@
 //! The client keeps working if its subscriber panics.
 
 use std::{
+    assert_matches,
     io::{self, BufRead, BufReader},
     panic::catch_unwind,
     process::{self, Stdio},
@@ -29,7 +30,7 @@ async fn work_through_faults() {
     client.create("/value", b"\xff").await.unwrap();
     watcher.changed().await.unwrap();
     let value = SharedValue::new(&client, "/value", Utf8).unwrap();
-    assert!(matches!(value.synced().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+    assert_matches!(value.synced().await.unwrap_err().kind(), ErrorKind::NotAValue(_));
 
     let lock = Lock::new(&client, "/lock").unwrap();
     let guard = lock.acquire().await.unwrap();

@@ -1,5 +1,7 @@
 //! The help texts, and the command lines in `docs/cli.md`.
 
+use std::assert_matches;
+
 use crate::prelude::*;
 
 #[test]
@@ -140,10 +142,7 @@ fn every_command_line_in_the_docs_is_valid() {
         // report their own failures as `ZK_FAILED`.
         let output = zk.command(&["--timeout", "1ms"]).args(words).current_dir(&root).output().unwrap();
         let outcome = Outcome::of(output);
-        assert!(
-            matches!(outcome.code, Some(0 | exit::ERROR | exit::CONNECTION | exit::ZK_FAILED)),
-            "{line}: {outcome}"
-        );
+        assert_matches!(outcome.code, Some(0 | exit::ERROR | exit::CONNECTION | exit::ZK_FAILED), "{line}: {outcome}");
     }
     assert!(lines.len() > 15, "too few command lines were found in docs/cli.md");
 }

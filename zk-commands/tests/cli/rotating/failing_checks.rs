@@ -1,6 +1,8 @@
 //! The page's checks fail where a step has not had its effect. `procedures` shows that for the
 //! checks that need a server with SASL, or one that restarts.
 
+use std::assert_matches;
+
 use zk_testing::ensemble::{Builder, Server};
 
 use super::{
@@ -13,7 +15,7 @@ use crate::{prelude::*, restoring::busy_server::copies_that_lose_an_acl, server_
 #[track_caller]
 pub(super) fn assert_check_fails(result: Result<String, Violation>, code: i32) {
     let end = format!(": exit code {code}\n");
-    assert!(matches!(&result, Err(Violation::CheckFailed(message)) if message.ends_with(&end)), "{result:?}");
+    assert_matches!(&result, Err(Violation::CheckFailed(message)) if message.ends_with(&end));
 }
 
 fn start_server_with_sha256() -> Server {
@@ -54,7 +56,7 @@ fn with_another_digest_algorithm_turning_on_acls_stops_before_a_lockout() {
 
     let result = site.apply(&protect);
 
-    assert!(matches!(result, Err(Violation::Refused(_))), "{result:?}");
+    assert_matches!(result, Err(Violation::Refused(_)));
     site.run(r#"expect_exit 0 get "$TREE""#).unwrap();
     let function = block_below("Change a digest password", "sh");
     site.run(&format!("{function}{}", protect.with("zk digest -", "digest_sha256").block("sh").unwrap())).unwrap();
@@ -80,7 +82,7 @@ fn turning_on_acls_stops_before_a_lockout() {
 
     let result = site.apply(&protect.with("cut -d: -f2- app.auth", "echo app:other"));
 
-    assert!(matches!(&result, Err(Violation::Refused(message)) if message.contains("need to undo it")), "{result:?}");
+    assert_matches!(&result, Err(Violation::Refused(message)) if message.contains("need to undo it"));
     assert_eq!(zk.ok("acl get /app"), "world:anyone:cdrwa\n");
 }
 
@@ -209,9 +211,6 @@ fn the_check_before_a_restart_fails_if_the_server_would_lose_an_acl() {
     check(&fixture_dir("3.8.0")).unwrap();
     for (copy, _) in copies_that_lose_an_acl("restart") {
         let result = check(&copy);
-        assert!(
-            matches!(&result, Err(Violation::Refused(message)) if message.contains("snapshot lacks")),
-            "{result:?}"
-        );
+        assert_matches!(&result, Err(Violation::Refused(message)) if message.contains("snapshot lacks"));
     }
 }

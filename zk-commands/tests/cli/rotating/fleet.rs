@@ -1,6 +1,6 @@
 //! Clients that keep using a lock, an election, discovery and a work queue.
 
-use std::{collections::VecDeque, sync::Mutex, time::Instant};
+use std::{assert_matches, collections::VecDeque, sync::Mutex, time::Instant};
 
 use tokio::{task::JoinSet, time::sleep};
 use zk_proto::recipes::{
@@ -183,7 +183,7 @@ impl Instance {
         self.tasks.shutdown().await;
         // The shutdown may have interrupted a put, which closing may then abandon.
         if let Err(error) = self.client.close().await {
-            assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { is_confirmed: true, .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::CloseIncomplete { is_confirmed: true, .. }, "{error}");
         }
         self.check()
     }

@@ -1,5 +1,7 @@
 //! Follows each procedure under a running fleet.
 
+use std::assert_matches;
+
 use zk_testing::ensemble::{Builder, Server};
 
 use super::{
@@ -71,7 +73,7 @@ fn turning_on_acls_needs_each_step() {
     let outcomes = [1, 2, 3].map(|step| turn_on_acls(&format!("acls-without-{step}"), Some(step)));
 
     use Violation::{Readable, Refused};
-    assert!(matches!(outcomes, [Err(Refused(_)), Err(Readable(_)), Err(Readable(_))]), "{outcomes:?}");
+    assert_matches!(outcomes, [Err(Refused(_)), Err(Readable(_)), Err(Readable(_))]);
 }
 
 #[test]

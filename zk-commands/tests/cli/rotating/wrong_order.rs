@@ -1,5 +1,7 @@
 //! The mistakes that the page warns of, beside its own order.
 
+use std::assert_matches;
+
 use zk_tokio::{End, ErrorCode};
 
 use super::{
@@ -87,5 +89,5 @@ fn a_sasl_password_that_changes_in_place_ends_a_running_client() {
     server.start_again().unwrap();
 
     let error = site.runtime.block_on(async { client.get_data("/config").await }).unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. }), "{error}");
+    assert_matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. }, "{error}");
 }

@@ -21,7 +21,7 @@ fn in_joined_outputs_a_warning_follows_the_result_on_a_line_of_its_own() {
 
     let joined = without_slow_connect_notes(&joined);
     let lines = Vec::from_iter(joined.lines());
-    assert!(matches!(lines[..], ["data", warning, "data"] if warning.starts_with("zk: warning: ")), "{joined}");
+    std::assert_matches!(lines[..], ["data", warning, "data"] if warning.starts_with("zk: warning: "), "{joined}");
 }
 
 #[cfg(unix)]
@@ -34,7 +34,7 @@ fn in_joined_outputs_an_error_follows_an_earlier_result_on_a_line_of_its_own() {
 
         let joined = without_slow_connect_notes(&zk.run_in_bash(&script).ok());
 
-        assert!(matches!(Vec::from_iter(joined.lines())[..], ["data", error] if error.starts_with("zk: ")), "{joined}");
+        std::assert_matches!(Vec::from_iter(joined.lines())[..], ["data", error] if error.starts_with("zk: "), "{joined}");
     }
     // With separate outputs, the data stays exact.
     assert_eq!(zk.run_with_stdin("shell", "get /value\nget /none\n").stdout, b"data");

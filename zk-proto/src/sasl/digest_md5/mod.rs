@@ -251,6 +251,7 @@ fn verify_server_proof(expected: &[u8; 32], token: &[u8]) -> Result<(), Reason> 
 #[cfg(test)]
 mod tests {
     use alloc::{string::ToString, vec};
+    use core::assert_matches;
 
     use super::*;
 
@@ -333,8 +334,8 @@ mod tests {
     fn an_answer_without_a_valid_proof_is_refused() {
         for token in ["", "rspauth", "rspauth=", "ok=yes", "rspauth=a,rspauth=a", "\0\0\0"] {
             let mut exchange = begin(&bob());
-            assert!(matches!(exchange.step(Some(CHALLENGE.into())), Step::Send(_)));
-            assert!(matches!(exchange.step(Some(token.into())), Step::Fail(_)), "{token}");
+            assert_matches!(exchange.step(Some(CHALLENGE.into())), Step::Send(_));
+            assert_matches!(exchange.step(Some(token.into())), Step::Fail(_), "{token}");
         }
     }
 
@@ -414,7 +415,7 @@ mod tests {
     fn every_truncation_of_a_challenge_is_answered_or_refused() {
         for end in 0..CHALLENGE.len() {
             let step = begin(&bob()).step(Some(Bytes::copy_from_slice(&CHALLENGE.as_bytes()[..end])));
-            assert!(matches!(step, Step::Send(_) | Step::Fail(_)), "{end}: {step:?}");
+            assert_matches!(step, Step::Send(_) | Step::Fail(_), "{end}: {step:?}");
         }
     }
 

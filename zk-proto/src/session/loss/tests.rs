@@ -1,6 +1,6 @@
 //! Tests how the client infers the cause of an outage from its failed dials.
 //!
-//! A cause is *certain* if the recorded facts allow no other, and otherwise only *likely*.
+//! The client reports a cause as certain only if the recorded facts allow no other.
 //!
 //! A server without a leader closes handshakes, but so may a load balancer. In these tests, closed
 //! handshakes point to a missing leader ("no-quorum") only together with a probe. Without one, the
@@ -12,6 +12,7 @@
 //! connection.
 
 use alloc::vec::Vec;
+use core::assert_matches;
 
 use super::{obstacle::Obstacle, *};
 use crate::session::DisconnectReason::{Hangup, Silence, Transport};
@@ -139,11 +140,11 @@ fn the_longer_of_a_silence_and_an_election_is_the_cause() {
     // "a" is silent for 4 s, from 10 s to 14 s. The closed handshakes, which may be an election,
     // add only 2 s. So the silence is the cause.
     let Verdict { cause, .. } = diagnose_until(&[closed_handshakes(5, at(16))], &silent, at(16));
-    assert!(matches!(cause, LossCause::ServerSilent { .. }), "{cause}");
+    assert_matches!(cause, LossCause::ServerSilent { .. }, "{cause}");
 
     // Now the election, which a probe confirms, takes 6 s.
     let Verdict { cause, .. } = diagnose_until(&[no_leader(at(14)), closed_handshakes(30, at(20))], &silent, at(20));
-    assert!(matches!(cause, LossCause::ElectionTooLong { .. }), "{cause}");
+    assert_matches!(cause, LossCause::ElectionTooLong { .. }, "{cause}");
     assert!(alloc::format!("{cause}").ends_with("at least three quarters of the session timeout"), "{cause}");
 }
 

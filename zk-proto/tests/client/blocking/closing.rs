@@ -1,5 +1,7 @@
 //! `close` while a closure runs.
 
+use std::assert_matches;
+
 use tokio::time::Instant;
 use zk_testing::tokio::Cluster;
 
@@ -17,7 +19,7 @@ const HOUR: Duration = Duration::from_hours(1);
 #[track_caller]
 fn assert_incomplete(closed: Result<(), Error>) {
     let error = closed.expect_err("a closure is still running");
-    assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { is_confirmed: false, .. }), "{error}");
+    assert_matches!(error.kind(), ErrorKind::CloseIncomplete { is_confirmed: false, .. }, "{error}");
 }
 
 /// Waits for the stop, and five seconds later makes a fenced write.
@@ -192,7 +194,7 @@ async fn no_closure_starts_while_close_waits_for_another() {
 
     assert_eq!(guard.run_blocking(|_| unreachable!()).await, Err::<(), _>(Loss::SessionOver));
     let error = candidate.lead_blocking::<()>(|_, _| unreachable!()).await.unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::Closed, .. }), "{error}");
+    assert_matches!(error.kind(), ErrorKind::Ended { end: End::Closed, .. }, "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,7 @@
 //! `lead_blocking`.
 
+use std::assert_matches;
+
 use super::{cancel, gated_work, interrupt, leader, without_replies};
 use crate::{
     prelude::*,
@@ -86,7 +88,7 @@ async fn the_next_lead_waits_for_the_closure() {
         });
 
         let outcome = gate.assert_delays(&cluster, term.path(), next).await;
-        assert!(matches!(&outcome, Ok(LeadOutcome::Done(next)) if *next != term), "{outcome:?}");
+        assert_matches!(&outcome, Ok(LeadOutcome::Done(next)) if *next != term);
     }
 }
 
@@ -95,14 +97,14 @@ async fn the_next_lead_waits_for_the_closure_of_an_expired_term() {
     let (cluster, client) = cluster_and_client().await;
     let ((candidate, term), (gate, work)) = (leader(&client).await, gated_work());
     let outcome = interrupt(candidate.lead_blocking(|_, hold| work(hold)), async { cluster.expire_sessions() }).await;
-    assert!(matches!(outcome, Ok(LeadOutcome::Lost(_))), "{outcome:?}");
+    assert_matches!(outcome, Ok(LeadOutcome::Lost(_)));
 
     let next = tokio::spawn(async move { candidate.lead_blocking(|term, _| term).await });
     sleep_secs(60).await;
 
     assert!(!next.is_finished());
     assert!(gate.open().await);
-    assert!(matches!(next.await.unwrap(), Ok(LeadOutcome::Done(next)) if next.session() != term.session()));
+    assert_matches!(next.await.unwrap(), Ok(LeadOutcome::Done(next)) if next.session() != term.session());
 }
 
 #[tokio::test(start_paused = true)]

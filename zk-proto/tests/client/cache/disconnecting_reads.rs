@@ -40,7 +40,7 @@ fn a_tree_cache_reports_the_node_serves_the_others_and_backs_off() {
                 let view = cache.synced().await.unwrap();
                 // Of the 102 nodes, the cache misses the child of `BAD_NODE`.
                 assert_eq!((view.len(), unreadable_paths(&view)), (101, vec![BAD_NODE]));
-                assert!(matches!(view.get(BAD_NODE).unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
+                assert_matches!(view.get(BAD_NODE).unwrap_err().kind(), ErrorKind::LostRepeatedly { .. });
 
                 // These writes must not trigger retries, because the size stays at five bytes.
                 for _ in 0..30 {
@@ -90,7 +90,7 @@ fn a_node_cache_reports_the_error_and_backs_off() {
         let [bad, harmless] = [BAD_NODE, "/t/1"].map(|path| NodeCache::new(&env.client, path).unwrap());
 
         env.sleep_ms(300_000).await;
-        assert!(matches!(bad.snapshot().unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
+        assert_matches!(bad.snapshot().unwrap_err().kind(), ErrorKind::LostRepeatedly { .. });
         assert_eq!(harmless.snapshot().unwrap().data().unwrap(), "large");
         // The first error takes six disconnects. A node cache keeps its count of lost reads between
         // retries, so each retry causes only one more. The back-off grows from 1 s to 64 s, so at

@@ -34,7 +34,7 @@ fn a_busy_node_does_not_starve_the_events_of_others() {
             env.other_client.multi().delete("/t/a", None).set_data("/t/c", b"", None).await.unwrap();
             let second = read_slowly().await;
 
-            assert!(matches!(first[3], CacheEvent::Synced { .. }), "{first:?}");
+            assert_matches!(first[3], CacheEvent::Synced { .. }, "{first:?}");
             let names: Vec<_> = second.iter().filter_map(CacheEvent::name).collect();
             assert!(names.contains(&"a") && names.contains(&"c"), "{second:?}");
         });
@@ -55,8 +55,8 @@ fn an_event_has_the_latest_data_even_if_it_changed_during_the_pass() {
 
         // The stream has not reported `/t/a` yet. So its `Added` has the new data, and no `Updated`
         // needs to follow.
-        assert!(matches!(events.next().await, Some(CacheEvent::Added { node, .. }) if node.data == "new"));
-        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+        assert_matches!(events.next().await, Some(CacheEvent::Added { node, .. }) if node.data == "new");
+        assert_matches!(events.next().await, Some(CacheEvent::Synced { .. }));
         assert_eq!(poll_once(events.next()).await, None);
     });
 }
@@ -69,12 +69,12 @@ fn a_stalled_reader_keeps_nothing_of_a_node_that_came_and_went() {
         let cache = TreeCache::new(&env.client, "/t").unwrap();
         let _stalled = cache.events();
         let mut events = cache.events();
-        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+        assert_matches!(events.next().await, Some(CacheEvent::Synced { .. }));
 
         env.other_client.create("/t", b"").await.unwrap();
         let Some(CacheEvent::Added { path, node }) = events.next().await else { panic!("expected an `Added` event") };
         env.other_client.delete("/t").await.unwrap();
-        assert!(matches!(events.next().await, Some(CacheEvent::Removed { .. })));
+        assert_matches!(events.next().await, Some(CacheEvent::Removed { .. }));
 
         assert_eq!((Arc::strong_count(&path), Arc::strong_count(&node)), (1, 1));
     });
@@ -94,7 +94,7 @@ fn a_pass_that_ends_without_a_connection_does_not_say_synced() {
         // `Synced`. So the stream stays pending.
         assert_eq!(env.while_disconnected(poll_once(events.next())).await, None);
 
-        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+        assert_matches!(events.next().await, Some(CacheEvent::Synced { .. }));
     });
 }
 
@@ -103,7 +103,7 @@ fn an_event_stream_keeps_its_cache_running_until_it_is_dropped() {
     run(async |env| {
         env.other_client.create("/t", b"").await.unwrap();
         let mut events = ChildrenCache::new(&env.client, "/t").unwrap().events();
-        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+        assert_matches!(events.next().await, Some(CacheEvent::Synced { .. }));
         env.wait_for_retries().await;
 
         env.other_client.create("/t/a", b"").await.unwrap();

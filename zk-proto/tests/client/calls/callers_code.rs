@@ -39,7 +39,7 @@ fn a_waker_may_use_the_client() {
     server.answer(&data_reply("x"));
 
     assert_eq!(server.pending_paths(), ["/from-the-waker"]);
-    assert!(matches!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_))));
+    assert_matches!(request.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Ready(Ok(_)));
     // Cancel the waker's request, which the server never answers.
     reentrant.requests.lock().unwrap().clear();
 }

@@ -1,5 +1,7 @@
 //! The [default timeout](crate::support::request_timeout) and other time limits of plain calls.
 
+use std::assert_matches;
+
 use crate::{
     prelude::*,
     support::request_timeout::{LIMIT, NOT_APPLIED, assert_duration, with_request_timeout},
@@ -37,7 +39,7 @@ fn calls_time_out_by_default_unless_they_have_a_limit_of_their_own() {
 async fn count_timeouts(client: &Client) -> usize {
     let reads: Vec<_> = (0..50).map(|_| client.exists("/").timeout(SECOND).send()).collect();
     let errors = futures_util::future::join_all(reads).await.into_iter().filter_map(Result::err);
-    errors.inspect(|error| assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}")).count()
+    errors.inspect(|error| assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}")).count()
 }
 
 #[test]

@@ -174,7 +174,7 @@ fn request_watched_refuses_a_persistent_watch() {
 
     let error = expect_ready(client.request_watched(AddWatch { path: "/a", mode: AddWatchMode::Persistent }));
 
-    assert!(matches!(error.unwrap_err().kind(), ErrorKind::Invalid(_)));
+    assert_matches!(error.unwrap_err().kind(), ErrorKind::Invalid(_));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The `Json`, `FromJson` and `Gzip` value codecs, including encodings that other programs write.
 
-use std::collections::BTreeMap;
+use std::{assert_matches, collections::BTreeMap};
 
 use bytes::Bytes;
 use zk_proto::recipes::{CodecError, FromJson, Gzip, Json, Raw, SharedValue, Utf8, ValueCodec};
@@ -127,8 +127,8 @@ fn from_json_reads_a_type_without_serialize_and_refuses_to_write_it() {
         let value = SharedValue::new(&env.client, "/a", FromJson::<Broker>::new()).unwrap();
 
         assert_eq!(value.synced().await.unwrap().value(), Some(&Broker { port: 9092 }));
-        assert!(matches!(value.set(&Broker { port: 1 }).await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
-        assert!(matches!(value.update(|broker| broker).await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+        assert_matches!(value.set(&Broker { port: 1 }).await.unwrap_err().kind(), ErrorKind::NotAValue(_));
+        assert_matches!(value.update(|broker| broker).await.unwrap_err().kind(), ErrorKind::NotAValue(_));
         assert_eq!(env.data("/a").unwrap(), stored);
     });
 }

@@ -1,5 +1,7 @@
 //! Settings that operators type, roll back, or change while an older version still runs.
 
+use std::assert_matches;
+
 use tokio::time::sleep;
 use zk_proto::{
     ErrorKind,
@@ -90,6 +92,6 @@ async fn an_update_leaves_a_value_that_it_cannot_decode() {
 
     let updated = count.update(|count| count.map(|count| count + 1)).await;
 
-    assert!(matches!(&updated, Err(error) if matches!(error.kind(), ErrorKind::NotAValue(_))), "{updated:?}");
+    assert_matches!(&updated, Err(error) if matches!(error.kind(), ErrorKind::NotAValue(_)));
     assert_eq!(client.get_data("/count").await.unwrap().0, "a newer format");
 }

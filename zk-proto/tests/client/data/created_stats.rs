@@ -137,7 +137,7 @@ fn the_result_does_not_wait_for_a_reconnect() {
         let (result, ()) = zip(create(&env.client), outage).await;
 
         assert_eq!(result, Ok(None));
-        assert!(matches!(env.client.state(), State::Suspended { .. }));
+        assert_matches!(env.client.state(), State::Suspended { .. });
     });
 }
 

@@ -47,7 +47,7 @@ fn a_release_subscriber_reports_the_error_from_synced_and_reads_the_next_release
         let releases = ConfigReleases::new(&env.other_client, "/r", RawSettings).unwrap();
         publish_unreadable_release(&env, &releases).await;
         let followed = ConfigReleases::new(&env.client, "/r", RawSettings).unwrap().follow().unwrap();
-        assert!(matches!(followed.synced().await.unwrap_err().kind(), ErrorKind::LostRepeatedly { .. }));
+        assert_matches!(followed.synced().await.unwrap_err().kind(), ErrorKind::LostRepeatedly { .. });
 
         env.client.connected().await.unwrap();
         releases.publish(&release("next")).await.unwrap();

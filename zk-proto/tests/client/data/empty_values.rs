@@ -10,12 +10,13 @@ fn an_empty_name_deletes_no_tree() {
         ensure_path(&env.client, "/tenants/a/jobs", None).await.unwrap();
 
         for path in [path::join("/tenants", ""), path::join(&path::join("/tenants", ""), "a")] {
-            assert!(
-                matches!(delete_recursive(&env.client, &path).await.unwrap_err().kind(), ErrorKind::Invalid(_)),
+            assert_matches!(
+                delete_recursive(&env.client, &path).await.unwrap_err().kind(),
+                ErrorKind::Invalid(_),
                 "{path}"
             );
         }
-        assert!(matches!(env.client.chroot(""), Err(error) if matches!(error.kind(), ErrorKind::Invalid(_))));
+        assert_matches!(env.client.chroot(""), Err(error) if matches!(error.kind(), ErrorKind::Invalid(_)));
 
         assert_eq!(env.children("/tenants/a"), ["jobs"]);
     });

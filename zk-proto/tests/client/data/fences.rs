@@ -1,6 +1,9 @@
 //! `Transaction::fence`.
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::{
+    assert_matches,
+    panic::{RefUnwindSafe, UnwindSafe},
+};
 
 use crate::{prelude::*, support::holders::HolderKind};
 
@@ -204,7 +207,7 @@ fn a_fence_or_a_handle_of_another_client_or_chroot_is_invalid() {
             };
 
             for result in transact(&env.client, RetryPolicy::default(), misuse).await.unwrap() {
-                assert!(matches!(result.unwrap_err().kind(), ErrorKind::Invalid(_)));
+                assert_matches!(result.unwrap_err().kind(), ErrorKind::Invalid(_));
             }
             assert_eq!((env.data("/n"), env.data("/v")), (None, None));
         }

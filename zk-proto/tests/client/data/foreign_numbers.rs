@@ -8,7 +8,7 @@ const GZIP: &[u8] = b"\x1f\x8b\x08\0\0\0\0\0\0\xff\x01\x08\0\xf7\xff\0\0\0\0\0\0
 
 #[track_caller]
 fn assert_not_a_value(error: &Error, expected: &str) {
-    assert!(matches!(error.kind(), ErrorKind::NotAValue(why) if why.contains(expected)), "{error}");
+    assert_matches!(error.kind(), ErrorKind::NotAValue(why) if why.contains(expected), "{error}");
 }
 
 #[test]

@@ -105,7 +105,7 @@ fn a_number_that_its_layout_cannot_store_overflows() {
 
         let error = commit(&env, async |nodes| number.set_in(nodes, i64::MAX)).await.unwrap_err();
 
-        assert!(matches!(error.kind(), ErrorKind::Overflow), "{error}");
+        assert_matches!(error.kind(), ErrorKind::Overflow, "{error}");
     });
 }
 
@@ -119,7 +119,7 @@ fn an_empty_node_has_no_value_only_if_it_was_never_written() {
         env.client.set_data("/v", "").await.unwrap();
 
         let error = commit(&env, async |nodes| value.get_in(nodes).await).await.unwrap_err();
-        assert!(matches!(error.kind(), ErrorKind::NotAValue { .. }), "{error}");
+        assert_matches!(error.kind(), ErrorKind::NotAValue { .. }, "{error}");
     });
 }
 

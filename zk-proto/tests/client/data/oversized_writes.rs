@@ -52,7 +52,7 @@ fn a_transaction_that_its_pins_make_too_large_is_refused_before_the_first_pin() 
         let (result, transactions) = delete_nodes(&env, 79).await;
 
         let error = result.unwrap_err();
-        assert!(matches!(error.kind(), ErrorKind::TooLarge { .. }));
+        assert_matches!(error.kind(), ErrorKind::TooLarge { .. });
         assert!(error.to_string().contains("split it"));
         assert_eq!(transactions, 0);
     });

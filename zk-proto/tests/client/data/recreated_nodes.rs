@@ -173,7 +173,7 @@ fn a_pin_is_no_member_or_service_and_keeps_no_barrier_or_kept_node() {
         let discovery = discovery::Discovery::new(&env.client, "/app/services").unwrap();
         assert_eq!(discovery.services().await, Ok(Vec::new()));
         let round = DoubleBarrier::new(&env.client, "/app/round", 2).unwrap();
-        assert!(matches!(round.enter_within(SECOND).await.unwrap_err().kind(), ErrorKind::NotAcquired { .. }));
+        assert_matches!(round.enter_within(SECOND).await.unwrap_err().kind(), ErrorKind::NotAcquired { .. });
         assert_eq!((barrier.remove().await, kept.remove().await), (Ok(true), Ok(())));
         assert_eq!((env.data("/app/barrier"), env.data("/app/kept")), (None, None));
     });

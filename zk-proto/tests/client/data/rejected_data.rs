@@ -32,7 +32,7 @@ impl ReleaseCodec for Rate {
 #[track_caller]
 fn assert_not_a_value<T: std::fmt::Debug>(result: Result<T, Error>) {
     let error = result.unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::NotAValue(_)), "{error}");
+    assert_matches!(error.kind(), ErrorKind::NotAValue(_), "{error}");
 }
 
 async fn publish_invalid_release(env: &TestEnv) {

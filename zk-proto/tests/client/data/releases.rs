@@ -4,6 +4,8 @@
 //! two children. The *pointer*, `/config/current`, then names that release. `follow` returns a
 //! subscriber, which reads the pointer and loads the release.
 
+use std::assert_matches;
+
 use tokio::time::{sleep, timeout};
 use zk_proto::{
     Acl, AuthInfo, Bytes, ErrorCode, ErrorKind,
@@ -81,7 +83,7 @@ async fn a_subscriber_accepts_a_rejected_release_once_it_is_complete() {
     // The pointer now names an incomplete release, which subscribers reject.
     operator.delete(&setting).await.unwrap();
     let subscriber = releases.follow().unwrap();
-    assert!(matches!(subscriber.synced().await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+    assert_matches!(subscriber.synced().await.unwrap_err().kind(), ErrorKind::NotAValue(_));
 
     operator.create(&setting, b"b").await.unwrap();
     // The pointer does not change. Allow ample time for the subscriber to notice the repair.

@@ -6,7 +6,7 @@
 //!
 //! `applied(before, after)` is a successful result, with the values around that one addition.
 
-use std::{future::poll_fn, pin::pin, task::Poll, time::Duration};
+use std::{assert_matches, future::poll_fn, pin::pin, task::Poll, time::Duration};
 
 use tokio::{task::JoinHandle, time::sleep};
 use zk_proto::{
@@ -135,7 +135,7 @@ async fn only_the_addition_that_is_out_of_range_fails() {
 async fn all_callers_learn_of_a_corrupt_node_and_of_a_refusal() {
     let (cluster, client, number) = start_with_number("many").await;
     for added in add_concurrently(&number, [1, 2, 3]).await {
-        assert!(matches!(added.unwrap_err().kind(), ErrorKind::NotAValue(why) if why.contains("many")));
+        assert_matches!(added.unwrap_err().kind(), ErrorKind::NotAValue(why) if why.contains("many"));
     }
 
     client.set_data("/n", b"0").await.unwrap();
@@ -197,7 +197,7 @@ async fn additions_with_different_chroots_or_layouts_share_no_write() {
 
     assert_eq!([at_root, in_chroot], [applied(0, 1), applied(0, 2)]);
     // The default layout is binary, and cannot decode the decimal text.
-    assert!(matches!(misread.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+    assert_matches!(misread.unwrap_err().kind(), ErrorKind::NotAValue(_));
     assert_eq!([node_text(&cluster, "/n").unwrap(), node_text(&cluster, "/app/n").unwrap()], ["1", "2"]);
 }
 
@@ -255,7 +255,7 @@ async fn closing_the_client_completes_the_write_in_flight_and_refuses_the_next()
 
     assert_eq!(written.await.unwrap(), applied(0, 1));
     for refused in [waiting.await.unwrap(), number.add(4).await] {
-        assert!(matches!(refused.unwrap_err().kind(), ErrorKind::Ended { .. }));
+        assert_matches!(refused.unwrap_err().kind(), ErrorKind::Ended { .. });
     }
     assert_eq!(node_text(&cluster, "/n").unwrap(), "1");
 }

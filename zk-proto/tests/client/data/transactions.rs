@@ -1,5 +1,7 @@
 //! Edge cases of `multi`, `transact` and `SharedValue::set`.
 
+use std::assert_matches;
+
 use tokio::time::{sleep, timeout};
 use zk_proto::{
     Acl, AuthInfo, Error, ErrorKind,
@@ -25,7 +27,7 @@ async fn a_transaction_that_would_outgrow_the_servers_log_is_refused() {
     // larger than the request. Followers leave the quorum if a record is above about 2 MiB. So the
     // client refuses one that may exceed twice the default `jute.maxbuffer` of 1,048,575 bytes. Any
     // counts on either side of that limit would do.
-    assert!(matches!(create(10_000).await.unwrap_err().kind(), ErrorKind::TooLarge { limit: 2_097_150, .. }));
+    assert_matches!(create(10_000).await.unwrap_err().kind(), ErrorKind::TooLarge { limit: 2_097_150, .. });
     assert_eq!(create(4_000).await.unwrap().len(), 4_000);
 }
 
@@ -133,11 +135,8 @@ async fn a_missing_chroot_is_not_retried() {
     let value = SharedValue::new(&missing_chroot, "/", Utf8).unwrap();
 
     // The timeouts only turn endless retries into a test failure.
-    assert!(matches!(timeout(MINUTE, read).await.unwrap().unwrap_err().kind(), ErrorKind::NoChroot(_)));
-    assert!(matches!(
-        timeout(MINUTE, value.set(&"a".into())).await.unwrap().unwrap_err().kind(),
-        ErrorKind::NoChroot(_)
-    ));
+    assert_matches!(timeout(MINUTE, read).await.unwrap().unwrap_err().kind(), ErrorKind::NoChroot(_));
+    assert_matches!(timeout(MINUTE, value.set(&"a".into())).await.unwrap().unwrap_err().kind(), ErrorKind::NoChroot(_));
 }
 
 #[tokio::test(start_paused = true)]

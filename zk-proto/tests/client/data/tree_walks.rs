@@ -1,6 +1,6 @@
 //! A tree walk during concurrent changes.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use tokio::time::sleep;
 use zk_proto::{ErrorCode, ErrorKind, code::OpCode, recipes::TreeWalk};
@@ -25,5 +25,5 @@ async fn a_walk_does_not_return_one_nodes_data_with_the_acl_of_its_successor() {
 
     // The two replies have different `czxid`s, so the walk treats the node as deleted. It would
     // skip a descendant, but a deleted root is an error.
-    assert!(matches!(&walked, Some(Err(error)) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode)));
+    assert_matches!(&walked, Some(Err(error)) if *error.kind() == ErrorKind::Server(ErrorCode::NoNode));
 }

@@ -18,7 +18,7 @@ const BAD: [Ratios; 2] = [Ratios { plain: f64::NAN, ..GOOD }, Ratios { optional:
 #[track_caller]
 fn assert_not_a_value<T: std::fmt::Debug>(result: Result<T, Error>) {
     let error = result.unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::NotAValue(_)), "{error}");
+    assert_matches!(error.kind(), ErrorKind::NotAValue(_), "{error}");
 }
 
 fn assert_values_and_maps_refuse(codec: impl ValueCodec<Value = Ratios> + Copy) {

@@ -5,6 +5,7 @@
 //! and form the next batch. A transaction has at most 1,000 operations and 512 KiB.
 
 use std::{
+    assert_matches,
     pin::Pin,
     task::{Context, Waker},
     time::Duration,
@@ -67,7 +68,7 @@ async fn tasks_that_keep_writing_share_one_transaction_per_round_trip() {
             for round in 0..10 {
                 let path = format!("/a/{task}-{round}");
                 let result = batcher.write(Op::create(&path, b"")).await;
-                assert!(matches!(result, Ok(OpResult::Created { path: created, .. }) if created == path));
+                assert_matches!(result, Ok(OpResult::Created { path: created, .. }) if created == path);
             }
         })
     };
@@ -103,7 +104,7 @@ async fn a_failure_reaches_only_its_caller_and_the_order_stays() {
         }
     }
 
-    assert!(matches!(&invalid, Err(error) if matches!(error.kind(), ErrorKind::Invalid(_))));
+    assert_matches!(&invalid, Err(error) if matches!(error.kind(), ErrorKind::Invalid(_)));
     assert_eq!(versions, (1..100).rev().collect::<Vec<_>>());
     // The throttled transaction, its resend that fails at `/missing`, and then each write singly.
     assert_eq!(transaction_count(&cluster), 2 + 100);
@@ -219,7 +220,7 @@ fn large_writes_share_their_data_need_no_polling_and_respect_the_size_limit_of_t
     runtime.block_on(batcher.write(op())).unwrap();
 
     for (version, write) in (1..).zip(writes) {
-        assert!(matches!(runtime.block_on(write), Ok(OpResult::DataSet(stat)) if stat.version == version));
+        assert_matches!(runtime.block_on(write), Ok(OpResult::DataSet(stat)) if stat.version == version);
     }
     assert!(cluster.peaks().transaction_bytes <= 512 * 1024);
 }

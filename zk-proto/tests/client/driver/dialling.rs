@@ -13,7 +13,7 @@
 //!
 //! `config()` names one host, `h1`. Time is virtual, and is measured in `TICK`s of 50 ms.
 
-use std::{collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
+use std::{assert_matches, collections::BTreeMap, net::SocketAddr, task::Poll, time::Duration};
 
 use zk_proto::{Server, client::dial, session::State};
 
@@ -147,8 +147,9 @@ fn a_client_of_a_read_only_server_moves_to_a_writable_address_of_the_same_name()
         advance_in_steps(&mut driven, Duration::from_secs(5), TICK);
 
         let state = driven.client.state();
-        assert!(
-            matches!(state, State::Connected { read_only: false, .. }),
+        assert_matches!(
+            state,
+            State::Connected { read_only: false, .. },
             "seed {seed}: {state:?} after {:?}",
             driven.net.dialled()
         );
@@ -168,7 +169,7 @@ fn a_read_only_client_finds_a_writable_address_added_to_dns_later() {
     driven.net.state().names.insert("h1".to_owned(), ADDRESSES.map(address).into());
     advance_in_steps(&mut driven, Duration::from_secs(5), TICK);
 
-    assert!(matches!(driven.client.state(), State::Connected { read_only: false, .. }));
+    assert_matches!(driven.client.state(), State::Connected { read_only: false, .. });
 }
 
 /// A server is *behind* if it has lost transactions that the client has already seen. The client

@@ -1,5 +1,7 @@
 //! When the driver stops reading for a tick, and what goes on meanwhile.
 
+use std::assert_matches;
+
 use zk_proto::{
     client::{Io, ResponseFuture},
     internal::drive_with_read_pause,
@@ -208,7 +210,7 @@ fn a_reply_that_arrived_during_a_pause_does_not_time_out() {
 
     assert!(expect_ready(&mut pipeline.calls[1]).is_ok());
     let error = expect_ready(&mut pipeline.calls[2]).unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+    assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
 }
 
 #[test]

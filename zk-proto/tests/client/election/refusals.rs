@@ -1,5 +1,7 @@
 //! A leader while the server [keeps refusing requests](crate::support::refusals).
 
+use std::assert_matches;
+
 use crate::{
     prelude::*,
     support::{recipes::wait_for_term, refusals::MINUTE_MS},
@@ -39,8 +41,9 @@ fn a_waiting_candidate_reports_the_failed_login_that_has_ended_its_client() {
         env.client.add_auth(AuthInfo::new("unknown", &b"secret"[..])).await.unwrap_err();
 
         let error = candidate.gained().await.unwrap_err();
-        assert!(
-            matches!(error.kind(), ErrorKind::AuthFailed(_) | ErrorKind::Ended { end: End::AuthFailed, .. }),
+        assert_matches!(
+            error.kind(),
+            ErrorKind::AuthFailed(_) | ErrorKind::Ended { end: End::AuthFailed, .. },
             "{error:?}"
         );
     });

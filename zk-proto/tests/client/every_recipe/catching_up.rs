@@ -110,7 +110,7 @@ async fn keeps_the_request_timeout(env: TestEnv, recipe: &Watching) {
 
     let shown = catch_up_after_a_write(&env, recipe, &caught_up).await;
 
-    assert!(matches!(&shown, Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. })), "{shown:?}");
+    assert_matches!(&shown, Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }));
     assert!(env.now().saturating_since(began) < 2 * SECOND);
     env.clear_fault_filter();
     env.wait_for_retries().await;
@@ -143,6 +143,6 @@ async fn fails_when_the_client_has_ended(env: TestEnv, recipe: &Watching) {
 
     env.drop_driver();
 
-    assert!(matches!(waiting.await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. })));
-    assert!(matches!(caught_up().await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. })));
+    assert_matches!(waiting.await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. }));
+    assert_matches!(caught_up().await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. }));
 }

@@ -212,7 +212,7 @@ impl Holder for (Partition, Share) {
         let (partition, _) = self;
         Box::pin(async move {
             partition.held().wait_for_loss().await;
-            assert!(matches!(partition.ended().await, PartitionEnd::Lost(_)));
+            assert_matches!(partition.ended().await, PartitionEnd::Lost(_));
         })
     }
 

@@ -1,6 +1,6 @@
 //! A call with a time limit reports "busy" only if a server has shown a contender.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use tokio::time::sleep;
 use zk_proto::{
@@ -108,7 +108,7 @@ fn no_fault_makes_a_free_lock_look_busy() {
     Explorer::new().allow_differences().run(|cluster: Cluster| async move {
         let client = cluster.connect().await?;
         if let Err(error) = Lock::new(&client, "/lock")?.acquire_within(SECOND).await {
-            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
         }
         Ok::<_, Error>(())
     });

@@ -1,6 +1,7 @@
 //! Closing a client while another thread is in a blocking step of a guard's work.
 
 use std::{
+    assert_matches,
     future::pending,
     sync::mpsc,
     thread::{self, JoinHandle},
@@ -89,7 +90,7 @@ async fn a_step_that_outlasts_the_close_timeout_fails_the_close_and_keeps_its_no
 
     let error = timeout(2 * SECOND, client.close()).await.unwrap().unwrap_err();
 
-    assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false, .. }));
+    assert_matches!(error.kind(), ErrorKind::CloseIncomplete { abandoned_writes: 0, is_confirmed: false, .. });
     sleep(6 * SESSION_TIMEOUT).await;
     assert!(has_ephemerals(&cluster));
     work.finish();

@@ -167,7 +167,7 @@ fn another_member_calls_the_roll_when_the_caller_gives_up() {
 
         drop(caller);
 
-        assert!(matches!(env.timeout_ms(1_000, waiting).await, Some((Ok(_), Ok(_)))));
+        assert_matches!(env.timeout_ms(1_000, waiting).await, Some((Ok(_), Ok(_))));
     });
 }
 
@@ -195,7 +195,7 @@ fn a_node_of_another_library_or_version_counts_without_an_answer() {
             assert!(is_waiting(&env, &mut crashed).await);
             assert!(is_waiting(&env, &mut restarted).await, "the crashed member has counted");
 
-            assert!(matches!(zip(restarted, barrier.enter()).await, (Ok(_), Ok(_))));
+            assert_matches!(zip(restarted, barrier.enter()).await, (Ok(_), Ok(_)));
         });
     }
 }

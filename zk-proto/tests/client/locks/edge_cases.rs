@@ -5,6 +5,7 @@
 //! longer show which contender came first.
 
 use std::{
+    assert_matches,
     pin::pin,
     sync::Arc,
     task::{Context, Wake, Waker},
@@ -47,7 +48,7 @@ async fn lock_and_leadership_are_presumed_lost_if_only_old_requests_are_answered
             assert!(!candidate.is_leading(), "{step}");
         }
     }
-    assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
+    assert_matches!(client.state(), State::Connected { resumed: false, .. });
     assert_eq!(guard.status(), LockStatus::Lost(Loss::Presumed));
 
     // The session has survived. Unlike a lock holder, a leader recovers from a presumed loss.

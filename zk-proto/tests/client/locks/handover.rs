@@ -12,7 +12,7 @@
 //! Here, each reply and event takes one `ROUND_TRIP`. A hand-over thus takes one round trip for the
 //! event, and a second if B must read again.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use tokio::{
     task::JoinHandle,
@@ -201,7 +201,7 @@ async fn closing_a_session_shared_with_the_holder_fails_the_waiter() {
     client.close().await.unwrap();
 
     let error = waiter.acquiring.await.unwrap().unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Ended { .. } | ErrorKind::SessionChanged), "{error}");
+    assert_matches!(error.kind(), ErrorKind::Ended { .. } | ErrorKind::SessionChanged, "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -218,7 +218,7 @@ async fn a_holder_that_has_waited_learns_what_happens_to_its_node() {
 
     cluster.cut_session(session);
     let doubt = guard.changed(LockStatus::Held).await;
-    assert!(matches!(doubt, LockStatus::InDoubt { .. }), "{doubt:?}");
+    assert_matches!(doubt, LockStatus::InDoubt { .. });
     assert_eq!(guard.changed(doubt).await, LockStatus::Held);
     drop(guard);
 

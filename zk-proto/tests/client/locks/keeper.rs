@@ -1,5 +1,7 @@
 //! Guards on an imitation of ClickHouse Keeper that is stopped or silent.
 
+use std::assert_matches;
+
 use tokio::time::sleep;
 use zk_proto::{
     client::Builder,
@@ -22,7 +24,7 @@ async fn a_guard_stays_in_doubt_unless_the_server_is_known_to_be_keeper() {
         stop(&cluster);
         sleep(SECOND).await;
 
-        assert!(matches!(guard.status(), LockStatus::InDoubt { .. }), "{version:?}: {:?}", guard.status());
+        assert_matches!(guard.status(), LockStatus::InDoubt { .. }, "{version:?}: {:?}", guard.status());
     }
 }
 

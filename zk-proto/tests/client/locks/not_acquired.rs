@@ -87,7 +87,7 @@ fn a_call_that_gives_up_fails_and_leaves_no_node() {
 
         for_each_call!(recipes, |call, expected| {
             let error = call().await.map(drop).unwrap_err();
-            assert!(matches!(error.kind(), ErrorKind::NotAcquired { limit, .. } if *limit == expected), "{error}");
+            assert_matches!(error.kind(), ErrorKind::NotAcquired { limit, .. } if *limit == expected, "{error}");
             assert!(error.is_transient() && error.is_certainly_not_applied());
             assert!(call().or_none().await.unwrap().is_none());
         });
@@ -119,7 +119,7 @@ fn or_none_keeps_other_errors() {
 
         for_each_call!(recipes, |call, _| {
             let error = call().or_none().await.map(drop).unwrap_err();
-            assert!(matches!(error.kind(), ErrorKind::Ended { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::Ended { .. }, "{error}");
         });
     });
 }
@@ -161,7 +161,7 @@ fn or_none_does_not_hide_an_outage() {
 
             for_each_call!(recipes, |call, _| {
                 let error = call().or_none().await.map(drop).unwrap_err();
-                assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+                assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
             });
         },
     );

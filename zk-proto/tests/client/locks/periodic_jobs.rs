@@ -1,6 +1,6 @@
 //! `run_every`. The cluster's clock begins at [`EPOCH`], which is the start of a period.
 
-use std::{collections::VecDeque, future::pending, time::UNIX_EPOCH};
+use std::{assert_matches, collections::VecDeque, future::pending, time::UNIX_EPOCH};
 
 use tokio::{
     sync::{Notify, oneshot},
@@ -200,7 +200,7 @@ async fn close_fails_if_it_cannot_record_a_success() {
 
     let error = client.run_until(signal.notified(), run_every(&client, PATH, PERIOD, job)).await.unwrap_err();
 
-    assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { abandoned_writes: 1.., .. }), "{error}");
+    assert_matches!(error.kind(), ErrorKind::CloseIncomplete { abandoned_writes: 1.., .. }, "{error}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -301,9 +301,9 @@ async fn an_invalid_period_or_record_fails_the_call_and_changes_nothing() -> Tes
         async |period| run_every(&client, PATH, period, async |_| pending::<Result<(), Error>>().await).await;
 
     for period in [Duration::ZERO, Duration::from_millis(1500)] {
-        assert!(matches!(error_of(period).await.unwrap_err().kind(), ErrorKind::Invalid(_)));
+        assert_matches!(error_of(period).await.unwrap_err().kind(), ErrorKind::Invalid(_));
     }
-    assert!(matches!(error_of(PERIOD).await.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+    assert_matches!(error_of(PERIOD).await.unwrap_err().kind(), ErrorKind::NotAValue(_));
     assert_eq!(cluster.get(PATH).unwrap().1.version, 0);
     Ok(())
 }

@@ -35,7 +35,7 @@ fn a_read_only_server_does_not_confirm_a_lock() {
     server.disconnect();
     server.dial();
     let in_doubt = guard.status();
-    assert!(matches!(in_doubt, LockStatus::InDoubt { .. }));
+    assert_matches!(in_doubt, LockStatus::InDoubt { .. });
     let mut lost = ManualTask::pending(guard.lost());
 
     server.accept_read_only(SESSION);

@@ -1,6 +1,6 @@
 //! Locks and barriers while the server [keeps refusing requests](crate::support::refusals).
 
-use std::mem;
+use std::{assert_matches, mem};
 
 use crate::{
     prelude::*,
@@ -36,9 +36,9 @@ fn a_holder_is_in_doubt_while_the_server_throttles_its_reads() {
         env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
         let held = Lock::new(&env.client, "/a").unwrap().acquire().await.unwrap();
         env.sleep_ms(50).await;
-        assert!(matches!(held.status(), LockStatus::InDoubt { .. }));
+        assert_matches!(held.status(), LockStatus::InDoubt { .. });
         assert!(env.requests_in(10 * MINUTE_MS).await < 250);
-        assert!(matches!(held.status(), LockStatus::InDoubt { .. }));
+        assert_matches!(held.status(), LockStatus::InDoubt { .. });
 
         env.clear_fault_filter();
         env.sleep_ms(MAX_HOLDER_BACKOFF_MS).await;

@@ -1,5 +1,7 @@
 //! Locks whose servers are restored from a backup, or whose session is resumed.
 
+use std::assert_matches;
+
 use crate::{
     prelude::*,
     support::restores::{disconnect_first_client, with_each_restore},
@@ -41,7 +43,7 @@ fn a_restored_holder_keeps_the_lock_with_an_exhausted_sequence_counter() {
         restore.apply(env, backup).await;
 
         assert_eq!(first.status() == LockStatus::Held, restore.keeps_sessions);
-        assert!(matches!(second.status(), LockStatus::Lost(_)));
+        assert_matches!(second.status(), LockStatus::Lost(_));
     });
 }
 

@@ -1,5 +1,7 @@
 //! A lock holder whose server falls silent.
 
+use std::assert_matches;
+
 use tokio::time::sleep;
 use zk_proto::{
     client::Builder,
@@ -23,7 +25,7 @@ async fn last_loss_names_the_server_that_fell_silent_first() {
     guard.lost().await;
 
     let cause = client.last_loss().unwrap().cause;
-    assert!(matches!(&cause, LossCause::ServerSilent { server, .. } if *server == first), "{cause}");
+    assert_matches!(&cause, LossCause::ServerSilent { server, .. } if *server == first, "{cause}");
 }
 
 /// Any client leaves a server that is silent for two thirds of the session timeout. A client that

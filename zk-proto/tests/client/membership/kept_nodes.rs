@@ -26,7 +26,7 @@ fn a_removal_that_has_timed_out_deletes_its_node_later_but_spares_a_successor() 
                 let kept = keep(&env.client, mode).await;
 
                 env.while_disconnected(async {
-                    assert!(matches!(kept.remove().await.unwrap_err().kind(), ErrorKind::TimedOut { .. }));
+                    assert_matches!(kept.remove().await.unwrap_err().kind(), ErrorKind::TimedOut { .. });
                     env.expire(&env.client);
                     if is_replaced {
                         replace_node(&env).await;
@@ -49,7 +49,7 @@ fn a_removal_that_has_timed_out_spares_a_successor_that_overwrote_the_node() {
             let kept = keep(&env.client, mode).await;
 
             env.while_disconnected(async {
-                assert!(matches!(kept.remove().await.unwrap_err().kind(), ErrorKind::TimedOut { .. }));
+                assert_matches!(kept.remove().await.unwrap_err().kind(), ErrorKind::TimedOut { .. });
                 env.other_client.set_data("/node", b"theirs").await.unwrap();
             })
             .await;
@@ -77,7 +77,7 @@ fn a_removal_that_has_timed_out_deletes_a_node_that_its_own_lost_write_has_chang
         env.clear_fault_filter();
         assert_eq!(env.data("/node").unwrap(), "ours too");
 
-        assert!(matches!(kept.remove().await.unwrap_err().kind(), ErrorKind::TimedOut { .. }));
+        assert_matches!(kept.remove().await.unwrap_err().kind(), ErrorKind::TimedOut { .. });
         env.heal_network();
         env.sleep_ms(60_000).await;
 

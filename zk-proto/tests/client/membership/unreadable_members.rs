@@ -1,5 +1,7 @@
 //! A member or instance that cannot be read is an error in its own place, and hides no other.
 
+use std::assert_matches;
+
 use zk_proto::recipes::discovery::{Discovery, ServiceDirectory, ServiceInstance, Strategy};
 
 use crate::{prelude::*, support::hidden_nodes::run_on_3_8_and_3_9};
@@ -61,7 +63,7 @@ fn a_directory_lists_unreadable_and_invalid_instances_as_errors() {
 
         let [hidden, invalid, valid] = Vec::from_iter(view.iter()).try_into().unwrap();
         assert_eq!(hidden, Err(NO_AUTH.into()));
-        assert!(matches!(invalid.unwrap_err().kind(), ErrorKind::NotAValue(_)));
+        assert_matches!(invalid.unwrap_err().kind(), ErrorKind::NotAValue(_));
         assert_eq!(valid.unwrap().id, "valid");
         assert_eq!(view.len(), 3);
     });
@@ -87,7 +89,7 @@ fn a_provider_skips_bad_instances_and_returns_their_error_if_no_other_is_left() 
                 assert_eq!(provider.pick_for([key]).unwrap().id, "valid");
             }
             assert_eq!(*error_without("valid").await.kind(), NO_AUTH);
-            assert!(matches!(error_without("hidden").await.kind(), ErrorKind::NotAValue(_)));
+            assert_matches!(error_without("hidden").await.kind(), ErrorKind::NotAValue(_));
             assert_eq!(*error_without("invalid").await.kind(), ErrorKind::NoInstance);
         });
     }

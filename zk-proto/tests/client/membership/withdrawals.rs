@@ -1,5 +1,7 @@
 //! `withdraw`, which ends a kept node, a membership or a registration through `&self`.
 
+use std::assert_matches;
+
 use zk_proto::recipes::discovery::{Discovery, ServiceInstance, ServiceType};
 
 use crate::{prelude::*, support::withdrawals::ENDED};
@@ -42,7 +44,7 @@ fn a_withdrawal_that_has_timed_out_deletes_its_own_node_and_spares_a_successor()
                 env.sleep_ms(100).await;
                 env.cut_network();
                 env.sleep_ms(100).await;
-                assert!(matches!(kept.withdraw().await.unwrap_err().kind(), ErrorKind::TimedOut { .. }));
+                assert_matches!(kept.withdraw().await.unwrap_err().kind(), ErrorKind::TimedOut { .. });
 
                 if has_successor {
                     env.other_client.multi().delete("/node", None).create("/node", b"successor").await.unwrap();

@@ -28,7 +28,7 @@ impl Finished {
 
     #[track_caller]
     fn assert_not_held(&self) {
-        assert!(matches!(self.error().kind(), ErrorKind::NotHeld), "{self:?}");
+        assert_matches!(self.error().kind(), ErrorKind::NotHeld, "{self:?}");
         assert!(self.count == "0" && self.has_item, "{self:?}");
     }
 
@@ -104,7 +104,7 @@ fn a_failed_function_neither_writes_nor_acknowledges() {
     run(async |env| {
         let finished = ack_and_count(&env, delivery(&env).await, async |_, _| Err(ErrorKind::Overflow.into())).await;
 
-        assert!(matches!(finished.error().kind(), ErrorKind::Overflow), "{finished:?}");
+        assert_matches!(finished.error().kind(), ErrorKind::Overflow, "{finished:?}");
         assert!(finished.count == "0" && finished.has_item && finished.runs == 1, "{finished:?}");
     });
 }
@@ -253,7 +253,7 @@ fn a_function_that_changes_the_item_or_the_claim_is_refused() {
 
             let finished = ack_and_count(&env, delivery, async |_, nodes| nodes.delete(&path)).await;
 
-            assert!(matches!(finished.error().kind(), ErrorKind::Invalid(_)), "{finished:?}");
+            assert_matches!(finished.error().kind(), ErrorKind::Invalid(_), "{finished:?}");
             assert!(finished.count == "0" && finished.has_item, "{finished:?}");
         });
     }

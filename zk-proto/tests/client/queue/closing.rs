@@ -1,6 +1,6 @@
 //! `close` puts back each item that no take has returned, or fails.
 
-use std::pin::Pin;
+use std::{assert_matches, pin::Pin};
 
 use crate::{prelude::*, support::fault_injection::with_each_fault};
 
@@ -51,7 +51,7 @@ fn close_puts_back_the_item_of_a_take_that_still_exists() {
             assert_eq!(env.client.close().await, Ok(()));
 
             assert_eq!(env.children("/q").len(), 1, "exact: {is_exact}, after {steps} steps");
-            assert!(matches!(take.await.unwrap_err().kind(), ErrorKind::Ended { .. }));
+            assert_matches!(take.await.unwrap_err().kind(), ErrorKind::Ended { .. });
         });
     }
 }

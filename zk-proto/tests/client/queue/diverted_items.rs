@@ -92,7 +92,7 @@ fn a_divert_during_an_outage_ends_at_the_request_timeout() {
 
             let error = delivery.divert().await.unwrap_err();
 
-            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
         },
     );
 }

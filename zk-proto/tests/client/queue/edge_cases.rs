@@ -4,7 +4,7 @@
 //! may be unable to tell who deleted it, and returns `Taken::Unknown`. To settle that question, an
 //! `exact` queue writes a *receipt* node with each operation.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use tokio::time::{sleep, timeout};
 use zk_proto::{
@@ -143,7 +143,7 @@ async fn a_take_is_unknown_if_its_former_sessions_delete_may_have_applied() {
     };
 
     let (taken, ()) = tokio::join!(queue.try_take(), late_delete);
-    assert!(matches!(taken, Ok(Some(Taken::Unknown(_)))));
+    assert_matches!(taken, Ok(Some(Taken::Unknown(_))));
 }
 
 /// A cancelled exact take recreates the item that it has deleted. The consumer has no ACL
@@ -279,7 +279,7 @@ async fn an_exact_take_ends_although_the_client_has_abandoned_its_session() {
 
     let taken = timeout(SECOND * 10, queue.take_timeout(SECOND * 5)).await;
 
-    assert!(matches!(taken, Ok(Ok(Some(Taken::Unknown(_))))), "{taken:?}");
+    assert_matches!(taken, Ok(Ok(Some(Taken::Unknown(_)))));
 }
 
 #[tokio::test(start_paused = true)]

@@ -181,7 +181,7 @@ fn an_item_that_is_too_large_to_count_does_not_block_a_worker() {
         let queue = WorkQueue::new(&env.new_client_with(small_frames), "/q").unwrap().divert_after(3);
 
         for _ in 0..2 {
-            assert!(matches!(queue.take().await.unwrap_err().kind(), ErrorKind::TooLarge { .. }));
+            assert_matches!(queue.take().await.unwrap_err().kind(), ErrorKind::TooLarge { .. });
         }
 
         assert_eq!(queue.take().await.unwrap().item().data(), "good");

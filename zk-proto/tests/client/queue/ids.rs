@@ -10,7 +10,7 @@ fn an_id_that_a_name_cannot_hold_is_refused_and_touches_no_other_item() {
 
         for id in ["eu/7", "eu|7"] {
             for error in [queue.put(id, b"").await.unwrap_err(), queue.remove(id).await.unwrap_err()] {
-                assert!(matches!(error.kind(), ErrorKind::Invalid(_)), "{error}");
+                assert_matches!(error.kind(), ErrorKind::Invalid(_), "{error}");
                 assert!(error.to_string().contains(id), "{error}");
             }
         }

@@ -1,5 +1,7 @@
 //! Consumers on an imitation of ClickHouse Keeper that is full.
 
+use std::assert_matches;
+
 use zk_proto::recipes::{Queue, Taken};
 use zk_testing::server::Version;
 
@@ -16,7 +18,7 @@ async fn consumers_that_take_in_turn_drain_a_full_keeper() {
     cluster.set_over_memory_limit(true);
 
     for _ in 0..3 {
-        assert!(matches!(queue.take().await, Ok(Taken::Item(_))));
+        assert_matches!(queue.take().await, Ok(Taken::Item(_)));
     }
 
     assert_eq!(queue.len().await, Ok(0));

@@ -1,5 +1,7 @@
 //! Queues stay correct with [late writes](crate::support::late_writes).
 
+use std::assert_matches;
+
 use crate::{
     prelude::*,
     support::late_writes::{STALL_MS, with_late_write},
@@ -126,7 +128,7 @@ fn an_exact_take_gets_the_next_item_if_another_consumer_takes_the_first_during_a
         let (our_take, their_take) =
             with_late_write(&env, OpCode::Multi, zip(ours.take(), take_before_reconnect)).await;
 
-        assert!(matches!(&their_take, Ok(Taken::Item(item)) if item.data() == "first"), "{their_take:?}");
-        assert!(matches!(&our_take, Ok(Taken::Item(item)) if item.data() == "second"), "{our_take:?}");
+        assert_matches!(&their_take, Ok(Taken::Item(item)) if item.data() == "first");
+        assert_matches!(&our_take, Ok(Taken::Item(item)) if item.data() == "second");
     });
 }

@@ -1,5 +1,7 @@
 //! Which puts of a [burst](crate::support::lost_bursts) fail when the connection is lost.
 
+use std::assert_matches;
+
 use crate::{
     prelude::*,
     support::lost_bursts::{UNRETRIED_WRITE_WINDOW, prepare_idle_queue},
@@ -226,7 +228,7 @@ fn close_counts_puts_that_need_a_retry_because_a_parent_is_missing() {
 
         assert_eq!(closed, Err(ErrorKind::CloseIncomplete { abandoned_writes: 20, is_confirmed: true }.into()));
         for error in results.into_iter().map(Result::unwrap_err) {
-            assert!(matches!(error.kind(), ErrorKind::Ended { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::Ended { .. }, "{error}");
         }
         assert!(env.children("/q").is_empty());
         assert_eq!(env.client.metrics().abandoned_writes, 20);

@@ -29,7 +29,7 @@ fn a_delivery_does_not_take_a_later_claim_of_its_session_for_its_own() {
         env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
         env.while_disconnected(env.other_client.delete(delivery.claim())).await.unwrap();
         env.client.create(delivery.claim(), b"").ephemeral().await.unwrap();
-        assert!(matches!(delivery.status(), LockStatus::InDoubt { .. }));
+        assert_matches!(delivery.status(), LockStatus::InDoubt { .. });
 
         env.clear_fault_filter();
         env.wait_for_retries().await;

@@ -121,7 +121,7 @@ fn a_queue_that_the_transaction_cannot_serve_is_refused() {
         for queue in [own.clone().layout(WorkLayout::Kazoo), own.limit(5, WhenFull::Refuse), mails(&env.other_client)] {
             let put = transact(&env.client, RetryPolicy::default(), async |nodes| queue.put_in(nodes, &"a".into()));
 
-            assert!(matches!(put.await.unwrap_err().kind(), ErrorKind::Invalid(_)));
+            assert_matches!(put.await.unwrap_err().kind(), ErrorKind::Invalid(_));
         }
         assert_eq!(env.czxid("/mails"), None);
     });

@@ -1,6 +1,6 @@
 //! When the [receipts](crate::support::receipts) of exact puts and takes are deleted.
 
-use std::cell::Cell;
+use std::{assert_matches, cell::Cell};
 
 use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use zk_proto::{record::SyncResponse, wire::Text};
@@ -82,7 +82,7 @@ fn the_receipts_of_takes_stay_few_below_a_chroot() {
         .await;
         let takes = FuturesUnordered::from_iter(queues.iter().map(Queue::take));
 
-        let peak = peak_bytes(&env, takes.for_each(async |taken| assert!(matches!(taken, Ok(Taken::Item(_)))))).await;
+        let peak = peak_bytes(&env, takes.for_each(async |taken| assert_matches!(taken, Ok(Taken::Item(_))))).await;
 
         assert!(peak < MAX_BYTES, "{peak}");
     });

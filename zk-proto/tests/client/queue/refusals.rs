@@ -105,7 +105,7 @@ fn a_take_is_unknown_if_its_lost_delete_is_refused_in_a_new_session() {
 
         let taken = queue.take().await;
 
-        assert!(matches!(taken, Ok(Taken::Unknown(_))), "{taken:?}");
+        assert_matches!(taken, Ok(Taken::Unknown(_)));
         assert_eq!(env.faults().len(), 2);
     });
 }

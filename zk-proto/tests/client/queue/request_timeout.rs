@@ -1,5 +1,7 @@
 //! Which calls of queues the [default timeout](crate::support::request_timeout) limits.
 
+use std::assert_matches;
+
 use crate::{
     prelude::*,
     support::request_timeout::{LIMIT, NOT_APPLIED, assert_duration, assert_time_out, with_request_timeout},
@@ -72,7 +74,7 @@ fn a_put_or_take_that_times_out_after_its_write_is_unknown() {
 
         // This replaces the filter, so the take's reads succeed until it sends its delete.
         lose_reply_and_throttle(&env, OpCode::Delete);
-        assert!(matches!(assert_duration(&env, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_)))));
+        assert_matches!(assert_duration(&env, LIMIT, queue.try_take()).await, Ok(Some(Taken::Unknown(_))));
         assert_eq!(env.children("/queue").len(), 1);
     });
 }

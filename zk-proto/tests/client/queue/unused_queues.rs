@@ -75,7 +75,7 @@ fn a_waiting_take_reports_a_missing_chroot() {
 
             let error = kind.open(&client).take_timeout(SECOND).await.unwrap_err();
 
-            assert!(matches!(error.kind(), ErrorKind::NoChroot(_)), "{kind:?}: {error}");
+            assert_matches!(error.kind(), ErrorKind::NoChroot(_), "{kind:?}: {error}");
         });
     }
 }

@@ -1,6 +1,7 @@
 //! `Client::ended` and `Client::run_until`.
 
 use std::{
+    assert_matches,
     future::{pending, ready},
     mem::DropGuard,
 };
@@ -39,7 +40,7 @@ async fn a_refused_login_ends_work_that_makes_no_call() -> TestResult {
 
     let error = client.run_until(pending::<()>(), pending::<Result<(), Error>>()).await.unwrap_err();
 
-    assert!(matches!(error.kind(), ErrorKind::AuthFailed(_)), "{error}");
+    assert_matches!(error.kind(), ErrorKind::AuthFailed(_), "{error}");
     assert!(client.metrics().to_prometheus().contains("\nzk_ended 1\n"));
     Ok(())
 }
@@ -108,7 +109,7 @@ fn a_stop_that_returns_ok_has_released_the_lock() {
 
         match client.run_until(sleep_secs(60), hold_lock(&client)).await {
             Ok(()) => assert_eq!(child_count(&cluster, "/lock"), 0),
-            Err(error) => assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { .. }), "{error}"),
+            Err(error) => assert_matches!(error.kind(), ErrorKind::CloseIncomplete { .. }, "{error}"),
         }
         Ok(())
     });

@@ -54,7 +54,7 @@ fn a_slow_reader_of_states_sees_the_newest() {
 
     // Of about 200 state changes, the stream keeps only the newest 64 (`MAX_STATES`).
     assert!(seen.len() <= 64, "{} states were kept", seen.len());
-    assert!(matches!(seen.last(), Some(State::Suspended { .. })));
+    assert_matches!(seen.last(), Some(State::Suspended { .. }));
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
     assert!(later.result().is_ok());
 
     let reported: Vec<State> = (0..4).map(|_| expect_ready(states.next()).unwrap()).collect();
-    assert!(matches!(
+    assert_matches!(
         &reported[..],
         [
             State::Suspended { .. },
@@ -90,7 +90,7 @@ fn an_expired_session_is_followed_by_a_new_one() {
             State::Connecting,
             State::Connected { session: NEXT_SESSION, resumed: false, .. },
         ]
-    ));
+    );
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn a_session_that_is_being_closed_is_not_renewed() {
     server.run_until_idle();
 
     assert_eq!(closed.result(), Ok(()));
-    assert!(matches!(server.driver.wants(), Wants::Nothing(_)));
+    assert_matches!(server.driver.wants(), Wants::Nothing(_));
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn failing_to_connect_names_the_cause_for_each_server() {
         assert_eq!(*cause, was_refused.then(|| format!("connection refused by {server}")));
     }
     // No client is left, so the driver is done.
-    assert!(matches!(driver.wants(), Wants::Nothing(End::Closed)));
+    assert_matches!(driver.wants(), Wants::Nothing(End::Closed));
 }
 
 #[test]

@@ -75,8 +75,5 @@ pub(crate) async fn use_up_numbers(env: &TestEnv, parent: &'static str) {
 
 #[track_caller]
 pub(crate) fn assert_too_high(error: &Error, expected_parent: &str) {
-    assert!(
-        matches!(error.kind(), ErrorKind::SequenceTooHigh { parent, .. } if **parent == *expected_parent),
-        "{error}"
-    );
+    assert_matches!(error.kind(), ErrorKind::SequenceTooHigh { parent, .. } if **parent == *expected_parent, "{error}");
 }

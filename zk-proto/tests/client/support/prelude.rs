@@ -1,6 +1,7 @@
 //! Imports that the tests share.
 
 pub(crate) use std::{
+    assert_matches,
     collections::BTreeMap,
     panic::{AssertUnwindSafe, catch_unwind},
     pin::Pin,

@@ -288,7 +288,7 @@ impl TestEnv {
     pub(crate) async fn lose_quorum(&self) {
         self.server().set_read_only(Some(ReadOnly::LocalSessions), self.shared.now.get());
         self.connect().await;
-        assert!(matches!(self.client.state(), State::Connected { read_only: true, .. }));
+        std::assert_matches!(self.client.state(), State::Connected { read_only: true, .. });
     }
 
     pub(crate) fn regain_quorum(&self) {

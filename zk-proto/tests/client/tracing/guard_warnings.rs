@@ -69,7 +69,7 @@ fn an_acquire_warns_when_refused_reads_put_the_guard_ahead_in_doubt() {
         // The write makes the holder read its node again.
         env.refuse_all(&[OpCode::GetData], ErrorCode::ThrottledOp);
         env.client.set_data(held.path(), b"").await.unwrap();
-        assert!(matches!(held.changed(LockStatus::Held).await, LockStatus::InDoubt { .. }));
+        assert_matches!(held.changed(LockStatus::Held).await, LockStatus::InDoubt { .. });
         env.clear_fault_filter();
         env.sleep_ms(SESSION_MILLIS + 1).await;
 

@@ -1,5 +1,7 @@
 //! Each loss of a guard or term is logged and counted once, also if the program notices it first.
 
+use std::assert_matches;
+
 use super::{SESSION_MILLIS, record_recipes};
 use crate::{prelude::*, support::outages::run_until_idle};
 
@@ -115,7 +117,7 @@ fn a_leader_that_has_recovered_from_a_loss_gives_up_without_a_warning() {
         drop(candidate);
 
         let lines = recorder.take_above_debug(&env).await;
-        assert!(matches!(&lines[..], [line] if line.starts_with("INFO leadership given up")), "{lines:?}");
+        assert_matches!(&lines[..], [line] if line.starts_with("INFO leadership given up"), "{lines:?}");
         assert_eq!(env.client.metrics().leaderships_lost, 1);
     });
 }
@@ -196,7 +198,7 @@ fn a_candidate_gains_leadership_only_once_its_node_is_confirmed() {
             }
 
             let lines = recorder.take_above_debug(&env).await;
-            assert!(matches!(&lines[..], [line] if line.starts_with("INFO leadership gained")), "{lines:?}");
+            assert_matches!(&lines[..], [line] if line.starts_with("INFO leadership gained"), "{lines:?}");
         });
     }
 }

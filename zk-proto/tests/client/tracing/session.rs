@@ -245,7 +245,7 @@ fn a_lost_connection_names_its_server_and_not_the_next_one() {
 
         assert_ne!(client.metrics().server.unwrap(), lost);
         let events = recorder.take_matching("WARN connection lost");
-        assert!(matches!(&events[..], [event] if event.contains(&format!(" server={lost}"))), "{events:?}");
+        assert_matches!(&events[..], [event] if event.contains(&format!(" server={lost}")), "{events:?}");
     });
 }
 
@@ -265,7 +265,7 @@ fn a_changed_session_timeout_is_traced_once() {
 
             let events = recorder.take_matching("WARN the server changed the session timeout");
             let fields = format!("session=0x77 requested_ms={requested_ms} timeout_ms=9000");
-            assert!(matches!(&events[..], [event] if event.ends_with(&fields)), "{events:?}");
+            assert_matches!(&events[..], [event] if event.ends_with(&fields), "{events:?}");
         });
     }
 }
@@ -286,7 +286,7 @@ fn a_clock_that_goes_back_by_a_heartbeat_interval_logs_one_warning() {
 
         assert_eq!(go_back(TIMEOUT / 4 - Duration::from_millis(1)), [""; 0]);
         let events = go_back(TIMEOUT / 4);
-        assert!(matches!(&events[..], [event] if event.ends_with("session=0x77 by_ms=2250")), "{events:?}");
+        assert_matches!(&events[..], [event] if event.ends_with("session=0x77 by_ms=2250"), "{events:?}");
         assert_eq!(go_back(40 * SECOND), [""; 0]);
         *recorder.client.lock().unwrap() = None;
     });

@@ -7,6 +7,8 @@
 //!
 //! Delays without a comment are arbitrary: they only make the times of two steps differ.
 
+use std::assert_matches;
+
 use crate::session::support::*;
 
 /// How long a session stays valid after it sent a request that was answered: the timeout of 30 s,
@@ -138,7 +140,7 @@ fn the_margin_can_be_chosen() {
         // The server stays silent: `flush` sends the pings that are due, and the test answers none.
         let step_ms: u32 = 500;
         for _ in 0..disconnects_after_ms / step_ms {
-            assert!(matches!(pair.session().state(), State::Connected { .. }));
+            assert_matches!(pair.session().state(), State::Connected { .. });
             pair.flush();
             pair.advance(Duration::from_millis(u64::from(step_ms)));
         }
@@ -216,7 +218,7 @@ fn give_up_after_restarts_with_each_outage() {
         fail_pending_dial(&mut pair);
         pair.connect(&Handshake::default());
     }
-    assert!(matches!(pair.session().state(), State::Connected { .. }));
+    assert_matches!(pair.session().state(), State::Connected { .. });
 }
 
 /// The session's clock never goes back. If a driver passes in an old time, the session uses the
@@ -263,7 +265,7 @@ fn a_connection_loss_or_timeout_reply_does_not_extend_validity() {
 
         pair.refuse_next(code);
 
-        assert!(matches!(pair.session().state(), State::Suspended { .. }), "{code}");
+        assert_matches!(pair.session().state(), State::Suspended { .. }, "{code}");
         assert_eq!(validity_of(&pair), before);
     }
 }

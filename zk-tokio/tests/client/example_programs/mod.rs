@@ -39,7 +39,7 @@ mod examples {
     pub(super) mod work_queue;
 }
 
-use std::collections::BTreeSet;
+use std::{assert_matches, collections::BTreeSet};
 
 use examples::*;
 use tokio::{
@@ -349,7 +349,7 @@ fn a_registry_lists_the_instances_that_are_registered() {
         // The call times out only once the session is presumed lost. The client finishes it later.
         let start = Instant::now();
         if let Err(error) = registration.unregister().await {
-            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
             assert!(start.elapsed() >= Duration::from_secs(5));
         }
         sleep_secs(RECOVERY_SECS).await;
@@ -393,7 +393,7 @@ fn a_graceful_shutdown_answers_every_request() {
         let stop_signal = sleep_secs(1);
         // A fault can keep the server from confirming `close`.
         if let Err(error) = graceful_shutdown::serve(cluster.connect().await?, requests, stop_signal).await {
-            assert!(matches!(error.kind(), ErrorKind::CloseIncomplete { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::CloseIncomplete { .. }, "{error}");
         }
 
         // `serve` registers below `/services/orders`, and unregisters when it stops. If a fault

@@ -1,6 +1,7 @@
 //! The two templates of a loop around `poll_action`: in its API docs, and in the `no_std` example.
 
 use std::{
+    assert_matches,
     cell::Cell,
     io::{self, ErrorKind, Read},
     net::TcpStream,
@@ -249,10 +250,10 @@ fn a_loop_that_got_the_end_continues_after_a_renewal() {
     server.advance(Duration::from_secs(60));
     server.run_until_dialled_and_idle(&mut session, &mut pump);
     let ended = server.run_until_idle(&mut session, &mut pump, StreamBehaviour::default());
-    assert!(matches!(ended.next, Next::End(End::Expired)), "{ended:?}");
+    assert_matches!(ended.next, Next::End(End::Expired), "{ended:?}");
 
     assert!(session.renew());
     server.run_until_dialled_and_idle(&mut session, &mut pump);
 
-    assert!(matches!(session.state(), State::Connected { resumed: false, .. }));
+    assert_matches!(session.state(), State::Connected { resumed: false, .. });
 }

@@ -1,7 +1,7 @@
 //! Runs the client on executors without an adapter crate: smol, the example `toy_executor`, and
 //! compio.
 
-use std::{cell::Cell, rc::Rc};
+use std::{assert_matches, cell::Cell, rc::Rc};
 
 use compio::runtime::Runtime;
 use zk_proto::{
@@ -65,7 +65,7 @@ fn the_toy_executor_runs_heartbeats_and_timeouts() {
             // Longer than the session would live without heartbeats.
             client.sleep(SHORT_SESSION_TIMEOUT * 5 / 4).await.unwrap();
             // `resumed` would be true after a reconnect.
-            assert!(matches!(client.state(), State::Connected { resumed: false, .. }));
+            assert_matches!(client.state(), State::Connected { resumed: false, .. });
 
             server.pause();
             while !matches!(states.next().await, Some(State::Suspended { cause: DisconnectReason::Silence, .. })) {}

@@ -4,6 +4,8 @@
 //! Each library names its lock nodes in its own way, its *layout*. Curator's names contain `lock-`,
 //! and kazoo's `__lock__`. So one library can overlook another's holder.
 
+use std::assert_matches;
+
 use zk_blocking::{
     Client, Wait,
     recipes::{Lock, LockGuard, LockLayout, MultiLock, revoke},
@@ -355,10 +357,7 @@ fn a_lock_fails_behind_curators_semaphore_mutex() {
     assert_eq!(context.curator().request("semaphore-mutex acquire /lock"), "held");
 
     let acquired = block_on(lock(&client, LockLayout::Curator).acquire_now().or_none());
-    assert!(
-        matches!(&acquired, Err(error) if matches!(error.kind(), zk_blocking::ErrorKind::ForeignContender { .. })),
-        "{acquired:?}"
-    );
+    assert_matches!(&acquired, Err(error) if matches!(error.kind(), zk_blocking::ErrorKind::ForeignContender { .. }));
 }
 
 #[test]

@@ -3,6 +3,8 @@
 //! `measure` counts a closure's allocations: `bytes_total` is their sum, `bytes_max` their peak,
 //! and `bytes_current` the net change, which is negative if the closure frees older memory.
 
+use std::assert_matches;
+
 use allocation_counter::measure;
 use bytes::Bytes;
 use zk_proto::{Machine, session::RequestError};
@@ -120,10 +122,10 @@ fn a_partly_sent_message_is_lost_with_its_link() {
 
     // Nothing of the first link is sent on the second one.
     assert_eq!(pair.server_error, None);
-    assert!(matches!(pair.failed_requests[..], [(1, RequestError::Lost)]), "{:?}", pair.failed_requests);
+    assert_matches!(pair.failed_requests[..], [(1, RequestError::Lost)], "{:?}", pair.failed_requests);
     // The read had not been sent, so it uses the second link. It finds the node's old data, because
     // the server never received the whole write.
-    assert!(matches!(&pair.reads[..], [(2, data)] if *data != large_data()), "{:?}", pair.reads);
+    assert_matches!(&pair.reads[..], [(2, data)] if *data != large_data(), "{:?}", pair.reads);
 }
 
 #[test]

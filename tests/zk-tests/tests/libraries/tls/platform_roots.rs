@@ -1,5 +1,7 @@
 //! Verifies servers with the platform's trust store.
 
+use std::assert_matches;
+
 use zk_proto::tls::{Tls, TlsError};
 
 use crate::tls::support::read_fixture;
@@ -44,7 +46,7 @@ fn only_authorities_in_the_platform_store_are_trusted() {
 fn platform_roots_cannot_be_combined_with_other_roots() {
     let result = Tls::builder().platform_roots().roots(read_fixture("root.pem")).build();
 
-    assert!(matches!(result, Err(TlsError::Contradiction(_))), "{result:?}");
+    assert_matches!(result, Err(TlsError::Contradiction(_)));
 }
 
 /// The platform's verifier would ignore these options, and so accept a revoked server.
@@ -59,6 +61,6 @@ fn platform_roots_cannot_be_combined_with_revocation_lists_or_other_name_checks(
         (platform().accept_common_name(), "common names"),
     ] {
         let result = options.build();
-        assert!(matches!(result, Err(TlsError::Contradiction(reason)) if reason.contains(expected)), "{result:?}");
+        assert_matches!(result, Err(TlsError::Contradiction(reason)) if reason.contains(expected));
     }
 }

@@ -1,6 +1,8 @@
 //! Key stores and encrypted keys, as `keytool` and `openssl` write them. Some tests edit a store to
 //! get input that these tools never produce.
 
+use std::assert_matches;
+
 use allocation_counter::measure;
 use der::{AnyRef, Encode, Reader, SliceReader, Tag, Tagged};
 use zk_proto::tls::{KeyStore, Tls, TlsBuilder, TlsError};
@@ -226,7 +228,7 @@ fn a_wrong_password_fails_with_the_wrong_password_error() {
 
     for options in stores.into_iter().chain(trust_stores).chain(keys).chain(guesses) {
         let result = options.clone().build();
-        assert!(matches!(result, Err(TlsError::WrongPassword { .. })), "{options:?}: {result:?}");
+        assert_matches!(result, Err(TlsError::WrongPassword { .. }), "{options:?}: {result:?}");
     }
 }
 

@@ -43,7 +43,7 @@ fn each_stream_keeps_returning_none_after_the_client_has_ended() {
     });
     assert_is_fused(async |client| {
         let mut events = TreeCache::new(client, "/a").unwrap().events();
-        assert!(matches!(events.next().await, Some(CacheEvent::Synced { .. })));
+        assert_matches!(events.next().await, Some(CacheEvent::Synced { .. }));
         events
     });
 }

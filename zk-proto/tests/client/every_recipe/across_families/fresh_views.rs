@@ -1,5 +1,7 @@
 //! `synced` returns a view that is as new as every reply that the client has received.
 
+use std::assert_matches;
+
 use crate::{prelude::*, support::recipes::settings};
 
 /// A view of the text at `/t/n`.
@@ -170,7 +172,7 @@ fn synced_fails_after_a_later_refusal_and_after_the_end_of_the_client() {
     });
     with_each(async |env, reader, _| {
         env.client.close().await.unwrap();
-        assert!(matches!(reader.read().await.unwrap_err().kind(), ErrorKind::Ended { .. }));
+        assert_matches!(reader.read().await.unwrap_err().kind(), ErrorKind::Ended { .. });
     });
 }
 

@@ -6,6 +6,8 @@
 //!
 //! An ACL change fires no watch, so the task notices it only by retrying.
 
+use std::assert_matches;
+
 use crate::{prelude::*, support::hidden_nodes::run_on_3_8_and_3_9};
 
 fn no_auth() -> Result<(), Error> {
@@ -108,7 +110,7 @@ fn a_repeated_call_fails_during_an_outage_and_reports_the_end_of_the_client() {
 
         env.drop_driver();
 
-        assert!(matches!(call().await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. })));
+        assert_matches!(call().await, Err(error) if matches!(error.kind(), ErrorKind::Ended { .. }));
     });
 }
 

@@ -1,5 +1,7 @@
 //! Which calls of recipes the [default timeout](crate::support::request_timeout) limits.
 
+use std::assert_matches;
+
 use crate::{
     prelude::*,
     support::request_timeout::{LIMIT, NOT_APPLIED, assert_duration, assert_time_out, with_request_timeout},
@@ -20,12 +22,14 @@ fn writes_and_walks_of_recipes_time_out_by_default() {
             assert_eq!(assert_duration(&env, LIMIT, read).await, Err(ErrorKind::GaveUp.into()));
             let number = AtomicNumber::new(client, "/a").unwrap();
             assert_eq!(assert_duration(&env, LIMIT, number.add(1)).await, Err(ErrorKind::GaveUp.into()));
-            assert!(matches!(assert_duration(&env, LIMIT, ensure_path(client, "/a", None)).await,
-                Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. })));
+            assert_matches!(
+                assert_duration(&env, LIMIT, ensure_path(client, "/a", None)).await,
+                Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. })
+            );
             assert_eq!(assert_duration(&env, LIMIT, delete_recursive(client, "/a")).await, Err(NOT_APPLIED.into()));
             let batcher = WriteBatcher::new(client);
             let batched = assert_duration(&env, LIMIT, batcher.write(Op::create("/a", b""))).await;
-            assert!(matches!(&batched, Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. })));
+            assert_matches!(&batched, Err(error) if matches!(error.kind(), ErrorKind::TimedOut { .. }));
             let mut writes = BulkWrites::new(client, [Op::create("/a", b"")]);
             assert_eq!(assert_duration(&env, LIMIT, writes.next()).await.unwrap().result, Err(NOT_APPLIED.into()));
             assert_eq!(

@@ -4,6 +4,7 @@
 //! stops the clock, and no delayed reply ever arrives.
 
 use std::{
+    assert_matches,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::{Duration, SystemTime},
@@ -76,7 +77,7 @@ fn a_kept_node_refuses_the_ttl_even_if_its_node_exists() {
         kept.retry();
         sleep(SECOND).await;
 
-        assert!(matches!(kept.established().await.unwrap_err().kind(), ErrorKind::Invalid(_)));
+        assert_matches!(kept.established().await.unwrap_err().kind(), ErrorKind::Invalid(_));
         assert_eq!(cluster.get("/a/touch").unwrap().1.version, 0);
     });
 }
@@ -145,7 +146,7 @@ fn time_leases_end_at_once() {
         let leases = MultiTimeLease::new(&client, "/b", 2, "us", clock).unwrap();
 
         for error in [lease.obtain_now(zero).await.unwrap_err(), leases.obtain_now(zero).await.unwrap_err()] {
-            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
         }
     });
 }
@@ -157,7 +158,7 @@ fn bulk_writes_and_walks_time_out() {
         let walked = TreeWalk::new(&client, "/").unwrap().request_timeout(zero).next().await;
 
         for error in [written.unwrap().result.unwrap_err(), walked.unwrap().unwrap_err()] {
-            assert!(matches!(error.kind(), ErrorKind::TimedOut { .. }), "{error}");
+            assert_matches!(error.kind(), ErrorKind::TimedOut { .. }, "{error}");
         }
     });
 }

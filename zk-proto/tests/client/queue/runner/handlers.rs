@@ -1,6 +1,7 @@
 //! What a runner does with each result of a handler, and how it stops.
 
 use std::{
+    assert_matches,
     future::pending,
     io,
     rc::Rc,
@@ -139,7 +140,7 @@ async fn the_end_of_the_client_and_the_items_of_another_queue_end_the_runner() {
     let run = || queue(&client).work(async |_| io::Result::Ok(())).until(pending::<()>());
     Queue::new(&client, "/jobs").unwrap().put(b"plain").await.unwrap();
 
-    assert!(matches!(run().await.unwrap_err().kind(), ErrorKind::ForeignItem { .. }));
+    assert_matches!(run().await.unwrap_err().kind(), ErrorKind::ForeignItem { .. });
 
     _ = Queue::new(&client, "/jobs").unwrap().take().await.unwrap();
     let close = async {

@@ -3,7 +3,7 @@
 //! With the list `a,b,c`, the client dials each of the three once, in random order. That is a
 //! *round*. If all three fail, it backs off and starts the next round.
 
-use std::collections::BTreeSet;
+use std::{assert_matches, collections::BTreeSet};
 
 use crate::session::support::*;
 
@@ -158,7 +158,7 @@ fn a_session_leaves_a_removed_server_when_all_requests_are_answered() {
     pair.answer(&sent, &data_body(b""));
 
     assert_eq!(pair.take_events(), ["1: Ok", "Suspended(Left)"]);
-    assert!(matches!(&*pair.wait_for_dial().host, "c" | "d"));
+    assert_matches!(&*pair.wait_for_dial().host, "c" | "d");
     pair.connect(&Handshake::default());
     assert_eq!(pair.take_request().path(), "/2");
 }

@@ -2,6 +2,8 @@
 //! wanted, and how to report a failure. The session tolerates calls with a stale id, or in an
 //! unexpected order.
 
+use std::assert_matches;
+
 use crate::session::support::*;
 
 /// A driver may report I/O of a connection that the session has already replaced. Such calls must
@@ -112,7 +114,7 @@ fn only_the_wanted_link_matches_until_the_session_is_over() {
 
     pair.with_session(|session| session.close());
     pair.run_timers();
-    assert!(matches!(pair.session().wants(), Wants::Nothing(_)));
+    assert_matches!(pair.session().wants(), Wants::Nothing(_));
     // A mismatch makes the driver call `wants`, from which it learns that the session is over.
     assert!(!pair.session().links_match(None, None), "an ended session matches nothing");
 }

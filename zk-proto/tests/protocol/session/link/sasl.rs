@@ -6,7 +6,7 @@
 //! `Step::Fail` ends the session, whereas `Step::Abort` only closes the connection.
 //! `Step::SendLast` sends a token after which the mechanism expects no further challenge.
 
-use std::{fmt, sync::Arc};
+use std::{assert_matches, fmt, sync::Arc};
 
 use zk_proto::{
     record::{GetSaslRequest, SetSaslResponse},
@@ -165,7 +165,7 @@ fn tokens_do_not_appear_in_the_debug_output_of_their_event() {
     let sent = pair.take_request();
     pair.deliver(&challenge(&sent, Some("abracadabra")));
     let event = pair.next_event().expect("a challenge");
-    assert!(matches!(&event, Event::Challenge { token, .. } if token.as_bytes() == b"abracadabra"));
+    assert_matches!(&event, Event::Challenge { token, .. } if token.as_bytes() == b"abracadabra");
     assert!(!format!("{event:?}").contains("abracadabra"), "{event:?}");
 }
 

@@ -1,6 +1,9 @@
 //! The send queue (*backlog*): its order, its limits, and withdrawing requests from it.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    assert_matches,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use allocation_counter::measure;
 use zk_proto::{
@@ -172,7 +175,7 @@ fn a_watch_is_refused_if_its_path_is_too_long_for_set_watches() {
     let watched = |pair: &mut Pair| {
         pair.with_session(|session| session.submit_watched(&GetData::new(&path), 'b', "w", Default::default()))
     };
-    assert!(matches!(watched(&mut pair).unwrap_err().reason, SubmitErrorKind::TooLarge { .. }));
+    assert_matches!(watched(&mut pair).unwrap_err().reason, SubmitErrorKind::TooLarge { .. });
     assert_eq!(pair.session().watch_count(), 0);
 }
 
@@ -332,7 +335,7 @@ fn an_invalid_path_is_refused_and_leaves_nothing_in_the_queue() {
     let mut pair = Pair::connected();
     for path in ["", "a", "/a/", "/a//b", "/a/../b", "/\0"] {
         let refused = pair.submit_with(&GetData::new(path), 'a', Default::default()).unwrap_err();
-        assert!(matches!(refused.reason, SubmitErrorKind::Invalid(_)), "{path:?}");
+        assert_matches!(refused.reason, SubmitErrorKind::Invalid(_), "{path:?}");
         let refused =
             pair.with_session(|session| session.submit_watched(&GetData::new(path), 'a', "w", Default::default()));
         assert!(refused.is_err());

@@ -1,5 +1,7 @@
 //! Checks that a session never says "wait" while it has work.
 
+use std::assert_matches;
+
 use zk_proto::{Action, Links, Machine};
 
 use super::run::RandomRun;
@@ -44,6 +46,6 @@ impl RandomRun {
         let event = self.session.poll_event();
         assert!(event.is_none(), "the session said to wait, but had {event:?}");
         let action = self.session.poll_action(links, self.now);
-        assert!(matches!(action, Action::Wait { wants_input: true, .. }), "the session said to wait, then {action:?}");
+        assert_matches!(action, Action::Wait { wants_input: true, .. }, "the session said to wait, then {action:?}");
     }
 }

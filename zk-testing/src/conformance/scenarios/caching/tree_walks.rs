@@ -1,5 +1,7 @@
 //! Conformance scenarios for [`TreeWalk`], which reads a whole tree once.
 
+use std::assert_matches;
+
 use zk_proto::{
     acl::Perms,
     client::{Client, ErrorKind},
@@ -128,7 +130,7 @@ pub async fn a_walk_from_a_missing_node_is_an_error(context: TestContext) {
         with_timeout(walk.next()).await.map(|walked| walked.map(|_| ())),
         Some(Err(ErrorKind::Server(ErrorCode::NoNode).into()))
     );
-    assert!(matches!(TreeWalk::new(&client, "missing").unwrap_err().kind(), ErrorKind::Invalid(_)));
+    assert_matches!(TreeWalk::new(&client, "missing").unwrap_err().kind(), ErrorKind::Invalid(_));
 }
 
 /// Creates `nodes` nodes below `/wide`, with `children` children each, all with 4 bytes of data.

@@ -1,6 +1,7 @@
 //! Conformance scenarios for leader election with [`LeaderLatch`] and [`LeaderObserver`].
 
 use std::{
+    assert_matches,
     future::pending,
     mem::DropGuard,
     sync::{
@@ -100,7 +101,7 @@ pub async fn a_candidate_can_enter_and_withdraw_before_it_is_connected(context: 
     line.sever();
     let client = context.builder(&line.through).connect_lazy();
     // A relative path is rejected even without a connection.
-    assert!(matches!(LeaderLatch::new(&client, "elections").unwrap_err().kind(), ErrorKind::Invalid(_)));
+    assert_matches!(LeaderLatch::new(&client, "elections").unwrap_err().kind(), ErrorKind::Invalid(_));
     let withdrawn = campaign(&client, "/elections/early", "withdrawn");
     let candidate = campaign(&client, "/elections/early", "a");
     let observation = LeaderObserver::new(&client, "/elections/early").unwrap().observe();
@@ -291,7 +292,7 @@ pub async fn closing_the_client_ends_elections_at_once(context: TestContext) {
 
     assert_eq!(candidate.leadership(), Leadership::Over);
     assert_eq!(with_timeout(candidate.lost(&term)).await, LeadershipLoss::SessionOver);
-    assert!(matches!(candidate.gained().await.unwrap_err().kind(), ErrorKind::Ended { .. }));
+    assert_matches!(candidate.gained().await.unwrap_err().kind(), ErrorKind::Ended { .. });
     assert_eq!(observation.now(), Observed::Over);
     with_timeout(guard.lost()).await;
     let latch = LeaderLatch::new(&witness, "/elections/closing").unwrap();

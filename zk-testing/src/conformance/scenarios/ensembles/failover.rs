@@ -1,6 +1,6 @@
 //! Conformance scenarios for real ensembles whose members crash, pause and restart.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use crate::ensemble::{Builder, Ensemble};
 use zk_proto::{
@@ -157,7 +157,7 @@ pub async fn sessions_survive_an_ensemble_that_is_down_for_longer_than_the_timeo
     ensemble.start_again(&[0, 1, 2]).unwrap();
 
     let state = wait_for_state(&mut states, is_connected).await;
-    assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
+    assert_matches!(state, State::Connected { resumed: true, .. });
     with_timeout(queued).await.unwrap();
     assert_eq!(client.session(), session);
     assert_eq!(next_event(watcher.changed()).await, (NodeDeleted, "/own".to_string()));

@@ -1,5 +1,7 @@
 //! Conformance scenarios for a single server that restarts or pauses.
 
+use std::assert_matches;
+
 use zk_proto::session::{DisconnectReason, State, WatchedEventKind::NodeCreated};
 
 use crate::conformance::{
@@ -24,7 +26,7 @@ pub async fn a_session_with_its_watches_survives_a_restarted_server(context: Tes
         wait_for_state(&mut states, is_suspended).await;
         server.start_again();
         let state = wait_for_state(&mut states, is_connected).await;
-        assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
+        assert_matches!(state, State::Connected { resumed: true, .. });
     }
 
     assert_eq!(client.session(), session);
@@ -48,10 +50,10 @@ pub async fn a_paused_server_is_noticed_and_its_session_continues(context: TestC
     server.pause();
     let state = wait_for_state(&mut states, is_suspended).await;
     server.resume();
-    assert!(matches!(state, State::Suspended { cause: DisconnectReason::Silence, .. }), "{state:?}");
+    assert_matches!(state, State::Suspended { cause: DisconnectReason::Silence, .. });
 
     let state = wait_for_state(&mut states, is_connected).await;
-    assert!(matches!(state, State::Connected { resumed: true, .. }), "{state:?}");
+    assert_matches!(state, State::Connected { resumed: true, .. });
     assert_eq!(client.session(), session);
     assert!(client.exists("/own").await.unwrap().is_some());
 }

@@ -1,7 +1,7 @@
 //! Conformance scenarios for read-only mode, in which a server without a quorum serves only clients
 //! that allow it.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use zk_proto::{
     client::{Client, ErrorKind},
@@ -37,7 +37,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
 
     let servers = ensemble.connect_string();
     let reader = with_timeout(context.builder(&servers).read_only().connect()).await.unwrap();
-    assert!(matches!(reader.state(), State::Connected { read_only: true, .. }), "{:?}", reader.state());
+    assert_matches!(reader.state(), State::Connected { read_only: true, .. });
     let (data, stat, watcher) = reader.get_data("/node").watch().await.unwrap();
     assert_eq!(data, "data");
     assert_eq!(reader.get_children("/").await.unwrap().0.to_sorted(), ["node", "zookeeper"]);
@@ -54,7 +54,7 @@ pub async fn readers_are_served_by_a_minority_and_move_when_there_is_a_quorum_ag
     // A client without `read_only` cannot connect, so its requests stay queued.
     let writer_builder = context.builder(&servers).connect_timeout(Duration::from_millis(500));
     let error = with_timeout(writer_builder.connect()).await.unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error:?}");
+    assert_matches!(error.kind(), ErrorKind::Connect(_), "{error:?}");
     let lazy_writer = context.builder(&servers).connect_lazy();
     let queued = lazy_writer.create("/new", b"").send();
 
@@ -144,7 +144,7 @@ pub async fn a_server_cut_off_from_its_quorum_serves_readers_only(context: TestC
     wait_for_state(&mut states, is_suspended).await;
 
     let reader = with_timeout(context.builder(&server.connect_string()).read_only().connect()).await.unwrap();
-    assert!(matches!(reader.state(), State::Connected { read_only: true, .. }), "{:?}", reader.state());
+    assert_matches!(reader.state(), State::Connected { read_only: true, .. });
     assert_eq!(reader.get_data("/node").await.unwrap().0, "data");
     assert_eq!(error_code(reader.set_data("/node", b"").await), ErrorCode::NotReadOnly);
     assert_eq!(error_code(reader.create("/new", b"").await), ErrorCode::NotReadOnly);

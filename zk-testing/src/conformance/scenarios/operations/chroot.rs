@@ -1,5 +1,7 @@
 //! Conformance scenarios for chroots: clients that see a node as `/`.
 
+use std::assert_matches;
+
 use zk_proto::{
     client::ErrorKind,
     code::{AddWatchMode::Persistent, CreateMode},
@@ -38,7 +40,7 @@ pub async fn clients_of_one_session_can_have_different_chroots(context: TestCont
     assert_eq!(deep.get_ephemerals("/").await.unwrap(), ["/node"]);
     assert_eq!(client.get_ephemerals("/").await.unwrap(), ["/app/deep/node"]);
     assert_eq!(client.chroot("/").unwrap().root(), client.root());
-    assert!(matches!(client.chroot("app").unwrap_err().kind(), ErrorKind::Invalid(_)));
+    assert_matches!(client.chroot("app").unwrap_err().kind(), ErrorKind::Invalid(_));
 }
 
 pub async fn an_ephemeral_chroot_is_listed_without_its_siblings(context: TestContext) {
@@ -125,8 +127,8 @@ pub async fn paths_in_a_multi_and_its_results_are_relative_to_the_chroot(context
         .collect();
     // The sequence number is 1, because `/a` was the parent's first child.
     assert_eq!(paths, ["/a", "/n-0000000001", "/c"]);
-    assert!(matches!(&read[0], ReadResult::Data(node) if node.data.as_deref() == Some(b"1")));
-    assert!(matches!(&read[1], ReadResult::Children(children) if children.len() == 3));
+    assert_matches!(&read[0], ReadResult::Data(node) if node.data.as_deref() == Some(b"1"));
+    assert_matches!(&read[1], ReadResult::Children(children) if children.len() == 3);
 }
 
 pub async fn the_configuration_is_the_same_node_under_every_chroot(context: TestContext) {

@@ -1,5 +1,7 @@
 //! Conformance scenarios for reading, changing and deleting nodes, and for their `Stat` and ACL.
 
+use std::assert_matches;
+
 use zk_proto::{
     SessionId,
     acl::Perms,
@@ -98,7 +100,7 @@ pub async fn paths_are_checked_for_every_operation(context: TestContext) {
     ];
 
     for error in errors {
-        assert!(matches!(error.kind(), ErrorKind::Invalid(_)), "{error:?}");
+        assert_matches!(error.kind(), ErrorKind::Invalid(_), "{error:?}");
         assert!(error.to_string().contains("/a//b") && error.to_string().contains("at byte 3"), "{error}");
     }
     let error = client.get_ephemerals("a").await.unwrap_err();

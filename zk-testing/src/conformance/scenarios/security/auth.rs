@@ -1,6 +1,8 @@
 //! Conformance scenarios for `addAuth` credentials: set in the builder, added later, resent after a
 //! reconnect, and refused.
 
+use std::assert_matches;
+
 use zk_proto::{
     AuthInfo,
     client::{Error, ErrorKind, WatchEnd},
@@ -107,7 +109,7 @@ pub async fn refused_credentials_end_the_session(context: TestContext) {
     let mut states = client.states();
     let watcher = client.exists("/node").watch().await.unwrap().1;
     let error = with_timeout(client.add_auth(unknown)).await.unwrap_err();
-    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. }), "{error:?}");
+    assert_matches!(error.kind(), ErrorKind::Ended { end: End::AuthFailed, .. }, "{error:?}");
     wait_for_state(&mut states, |state| *state == State::Ended(End::AuthFailed)).await;
     assert_eq!(with_timeout(states.next()).await, None);
     assert_eq!(with_timeout(watcher.changed()).await, Err(WatchEnd::Session(End::AuthFailed).into()));

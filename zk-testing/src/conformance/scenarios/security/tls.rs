@@ -5,7 +5,7 @@
 //! makes them optional, and `Certified` requires one. `server.trusting()` configures a client that
 //! trusts the server, and `trusting_as(name)` also gives that client a certificate.
 
-use std::{net::TcpListener, time::Duration};
+use std::{assert_matches, net::TcpListener, time::Duration};
 
 use zk_proto::{
     acl::Perms,
@@ -46,7 +46,7 @@ async fn connect_error(context: &TestContext, servers: &str, tls: Option<Tls>) -
             // started is slow at its first handshake.
             Err(error) if error.to_string().contains("no answer yet") => timeout *= 2,
             Err(error) => {
-                assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error}");
+                assert_matches!(error.kind(), ErrorKind::Connect(_), "{error}");
                 return error.to_string();
             }
         }
@@ -241,7 +241,7 @@ pub async fn an_endless_tls_handshake_is_given_up(context: TestContext) {
 
     let error = with_timeout(builder.clone().fail_fast().connect()).await.unwrap_err();
 
-    assert!(matches!(error.kind(), ErrorKind::Connect(_)), "{error}");
+    assert_matches!(error.kind(), ErrorKind::Connect(_), "{error}");
     let retrying = builder.connect_lazy();
     wait_until(|| retrying.metrics().dials > 1).await;
 }

@@ -1,7 +1,7 @@
 //! Conformance scenarios for session expiry, and for client processes that are paused, for example
 //! by a debugger, an overloaded machine, or a VM migration.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use zk_proto::{
     client::{Client, ErrorKind, OnExpiry, WatchEnd},
@@ -16,7 +16,7 @@ use crate::conformance::{
 
 async fn wait_for_new_session(client: &Client, states: &mut zk_proto::client::States) {
     let state = wait_for_state(states, is_connected).await;
-    assert!(matches!(state, State::Connected { resumed: false, .. }), "{state:?}");
+    assert_matches!(state, State::Connected { resumed: false, .. });
     assert!(client.session().is_some());
 }
 

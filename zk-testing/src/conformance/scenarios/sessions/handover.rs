@@ -1,7 +1,7 @@
 //! Conformance scenarios for sessions that are closed, dropped, or handed over to another client.
 //! A handover uses the session's password, so one scenario checks that `Debug` hides secrets.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
 use zk_proto::{
     client::{Client, ErrorKind, OnExpiry, OneShotWatcher, WatchEnd},
@@ -92,7 +92,7 @@ pub async fn a_session_is_handed_over_with_its_nodes(context: TestContext) {
     drop((first, watcher));
     let second = with_timeout(context.builder(&servers).resume(credentials).connect()).await.unwrap();
 
-    assert!(matches!(second.state(), State::Connected { resumed: true, .. }));
+    assert_matches!(second.state(), State::Connected { resumed: true, .. });
     assert_eq!(second.session(), session);
     assert_eq!(second.get_ephemerals("/").await.unwrap(), ["/own"]);
     assert_eq!(event_so_far(&mut deletion), None);
@@ -111,7 +111,7 @@ pub async fn a_closed_session_cannot_be_resumed(context: TestContext) {
     let error = with_timeout(strict.connect()).await.unwrap_err();
     let lenient = with_timeout(context.builder(&servers).resume(credentials.clone()).connect()).await.unwrap();
 
-    assert!(matches!(error.kind(), ErrorKind::Ended { end: End::Expired, .. }), "{error:?}");
+    assert_matches!(error.kind(), ErrorKind::Ended { end: End::Expired, .. }, "{error:?}");
     assert_ne!(lenient.session(), Some(credentials.session));
 }
 

@@ -4,6 +4,8 @@
 //! One transaction is in flight at a time. If one of its operations fails, the client resends each
 //! operation in a `multi` of its own, all pipelined, so that each gets its own result.
 
+use std::assert_matches;
+
 use zk_proto::{
     AuthInfo,
     client::{Client, Error, ErrorKind},
@@ -88,8 +90,8 @@ pub async fn an_operation_that_fails_fails_alone(context: TestContext) {
     assert_eq!(child, &Ok(()));
     assert_eq!(duplicate, &Err(ErrorKind::Server(ErrorCode::NodeExists).into()));
     assert_eq!(no_parent, &Err(ErrorKind::Server(ErrorCode::NoNode).into()));
-    assert!(matches!(large.as_ref().unwrap_err().kind(), ErrorKind::TooLarge { .. }), "{large:?}");
-    assert!(matches!(invalid.as_ref().unwrap_err().kind(), ErrorKind::Invalid(_)), "{invalid:?}");
+    assert_matches!(large.as_ref().unwrap_err().kind(), ErrorKind::TooLarge { .. }, "{large:?}");
+    assert_matches!(invalid.as_ref().unwrap_err().kind(), ErrorKind::Invalid(_), "{invalid:?}");
     assert_eq!(bad_version, &Err(ErrorKind::Server(ErrorCode::BadVersion).into()));
     assert_eq!(not_empty, &Err(ErrorKind::Server(ErrorCode::NotEmpty).into()));
     assert_eq!(client.get_data("/a").await.unwrap().0, "1");

@@ -1,6 +1,8 @@
 //! Conformance scenarios for [`SharedMap`], which stores each entry in a node and caches all of
 //! them.
 
+use std::assert_matches;
+
 use zk_proto::{
     acl::Perms,
     client::{Client, ErrorKind},
@@ -66,7 +68,7 @@ pub async fn all_clients_see_entries_at_any_depth(context: TestContext) {
     one.create("/settings/by-hand", b"hello").await.unwrap();
     wait_for_view(&second, |view| view.get("by-hand").unwrap().is_some_and(|value| value == "hello")).await;
     for key in ["", "/a", "a/", "a//b", ".."] {
-        assert!(matches!(first.set(key, &"x".into()).await.unwrap_err().kind(), ErrorKind::Invalid(_)), "{key:?}");
+        assert_matches!(first.set(key, &"x".into()).await.unwrap_err().kind(), ErrorKind::Invalid(_), "{key:?}");
     }
 }
 
