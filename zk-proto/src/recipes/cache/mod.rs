@@ -9,8 +9,8 @@
 //! | [`ChildrenCache`] | the children of one node |
 //! | [`TreeCache`] | a node and its descendants |
 //!
-//! Each cache returns *views*: immutable snapshots of its contents. `ChildrenCache` and `TreeCache`
-//! also report their changes as a [stream of events](CacheEvents).
+//! Each cache returns its contents as views, which are immutable snapshots. `ChildrenCache` and
+//! `TreeCache` also report their changes as a [stream of events](CacheEvents).
 //!
 //! ```
 //! # use zk_proto::client::{Client, Error};

@@ -1,11 +1,11 @@
-//! Keeps a cache from retrying reads that cause a disconnect, as an oversized reply does.
+//! Prevents a cache from retrying reads that cause a disconnect, as an oversized reply does.
 //!
 //! Suppose that the reply to `getData` of `/big` breaks every connection. The session detects that,
 //! and fails the read with [`ErrorKind::LostRepeatedly`]. But a cache rereads its nodes after each
 //! reconnect, so it would break the next connection too.
 //!
-//! `Quarantine` therefore suspends that read. In its place the cache sends an `exists`, called a
-//! *probe*. The read is allowed again once a probe shows a smaller node, or after a back-off.
+//! `Quarantine` therefore suspends that read. In its place the cache probes the node with `exists`.
+//! The read is allowed again once a probe shows a smaller node, or after a back-off.
 
 use std::{collections::BTreeMap, sync::Arc};
 

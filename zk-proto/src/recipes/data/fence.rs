@@ -1,4 +1,4 @@
-//! What a [`Transaction`](crate::recipes::Transaction) needs to know about a holder.
+//! The checks with which a [`Transaction`](crate::recipes::Transaction) fences off a former holder.
 
 use core::fmt;
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! A [`TreeWalk`] has two parts. `Traversal` decides which nodes to read next. `Reader` sends the
 //! requests, and stores each node's results under a `NodeKey`.
 //!
-//! A program can declare a maximum node size, `max_node_bytes`. The session then *batches* adjacent
+//! A program can declare a maximum node size, `max_node_bytes`. The session then batches adjacent
 //! reads into one `multiRead`, which can contain only `getData` and `getChildren`.
 
 use core::{

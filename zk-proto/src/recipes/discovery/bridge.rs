@@ -1,4 +1,4 @@
-//! Bridges the gap in a service's list after an outage.
+//! Keeps a service's earlier instances available while they register again after an outage.
 //!
 //! The instances' sessions expire in a long outage, and the list is short or empty until they have
 //! registered again. A background task remembers the list from before the outage, and providers add

@@ -1,4 +1,4 @@
-//! The instances that a provider chooses from, as a stream for another load balancer.
+//! Streams the changes of a provider's instances to an external load balancer.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -1,4 +1,4 @@
-//! Numbers the terms of an election 1, 2, 3 and so on. A term's number is its *epoch*.
+//! Gives the terms of an election consecutive epochs: 1, 2, 3 and so on.
 //!
 //! A separate node stores the latest epoch and the [fencing token](Term::fencing_token) of its
 //! term, as text: `7 4294967301`. The next leader writes 8 and its own token. If the reply is lost,

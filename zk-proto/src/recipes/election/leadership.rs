@@ -1,4 +1,4 @@
-//! What a candidate reports to the program: its [`Leadership`], and the [`Term`] while it leads.
+//! A candidate's public status: its [`Leadership`], and the [`Term`] while it leads.
 
 use std::sync::{
     Arc,
@@ -78,7 +78,7 @@ pub enum LeadershipLoss {
 
 /// A term of leadership. It lasts for as long as the leader's node exists.
 ///
-/// A lost connection can *interrupt* a term. If the candidate then leads again with the same node,
+/// A lost connection can interrupt a term. If the candidate then leads again with the same node,
 /// its `Term` compares equal to the one from before the interruption.
 #[derive(Clone, Debug)]
 pub struct Term {

@@ -1,4 +1,4 @@
-//! The future of the calls that give up instead of waiting for other clients: [`AcquireCall`].
+//! [`AcquireCall`], the future of an acquire that gives up if other clients keep it waiting.
 
 use core::{
     fmt,

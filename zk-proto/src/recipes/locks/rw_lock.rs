@@ -55,7 +55,7 @@ const MARKERS: [(&str, Intent); 4] =
 /// # What it guarantees
 ///
 /// Readers and writers wait in one queue, in order of arrival. A writer gets the lock when all
-/// earlier contenders have left. A reader gets it when all earlier *writers* have left, including
+/// earlier contenders have left. A reader gets it when all earlier writers have left, including
 /// writers that are still waiting. So neither readers nor writers starve.
 ///
 /// A writer's [fencing token](LockGuard::fencing_token) is higher than those of all earlier

@@ -1,7 +1,7 @@
 //! `create`, `set_data` and `delete` calls that retry after a lost reply.
 //!
-//! Suppose that the connection breaks before the reply to a `create`, which makes it a *lost
-//! attempt*. The call takes these steps:
+//! Suppose that the first attempt of a `create` is [lost](super): the connection breaks before its
+//! reply. The call takes these steps:
 //!
 //! 1. It resends the create, in the same session, until a server answers.
 //! 2. If the resend fails, it checks the node. After `NodeExists`, the node may be the one that the

@@ -1,11 +1,11 @@
-//! Deletes the path of a lock together with the node for which it was created.
+//! Deletes a lock's container together with the lock node for which the client created it.
 //!
 //! By default, the servers delete at most 10,000 containers a minute (`znode.container.maxPerMinute`).
 //! Locks on new paths, such as one for each order, would pile up beyond that rate.
 //!
-//! A client may delete only a container that it has created itself, because no reply distinguishes a
-//! container from a persistent node. While its node exists, that container cannot have been replaced.
-//! So one transaction deletes both.
+//! A client may delete only a container that it has created itself, because no reply distinguishes
+//! a container from a persistent node. While the lock node exists, that container cannot have been
+//! replaced. So one transaction deletes both.
 //!
 //! A path that the client keeps creating is in regular use, and stays.
 

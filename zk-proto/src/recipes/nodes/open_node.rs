@@ -1,10 +1,11 @@
-//! Keeps a recipe with an `acl` from storing data in a node that is more open than that ACL.
+//! Refuses to store data in a node whose ACL is more permissive than the recipe's `acl`.
 //!
 //! A set leaves the node's ACL as it is. So if a setup script has created an open node, the data
 //! would be public although the program has named a private ACL.
 //!
-//! Only the permissions of all clients count. Other entries cannot be compared, because a server
-//! expands `auth` and masks digests, and they differ on purpose while credentials are rotated.
+//! Only the permissions that an ACL grants to all clients count. Other entries cannot be compared,
+//! because a server expands `auth` and masks digests, and they differ on purpose while credentials
+//! are rotated.
 
 use crate::{
     acl::Perms,

@@ -1,5 +1,5 @@
-//! Recognizes *orphans*: nodes that a recipe has deleted, but that a restored backup has brought
-//! back.
+//! Recognizes orphaned nodes: those that a recipe has deleted, but that a restored backup has
+//! brought back.
 //!
 //! Suppose that a backup is taken while this client holds `/lock`. The client releases the lock,
 //! and an operator then restores the backup. The lock's node is back and its session is alive, but
@@ -11,7 +11,7 @@
 //! it. That spares nodes that the program has created directly, and those of a process whose
 //! session this client has resumed. The search recognizes a recipe's node by one of these:
 //!
-//! 1. A *tag* in its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a hash of
+//! 1. A tag in its name. In `/lock/_c_<GUID>-lock-0000000007`, the GUID ends with a hash of
 //!    `/lock` under this client's secret key. The client thus need not remember each node.
 //! 2. A tag in its data, if it is a work queue's claim.
 //! 3. A recorded [`Place`] (its path or prefix) and range of `czxid`s, if the program chose the

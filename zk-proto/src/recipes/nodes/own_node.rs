@@ -39,7 +39,7 @@ use crate::{
 ///
 /// One delete may not be enough. Suppose that a create is stuck in a stalled server. The client
 /// resends it to another server, uses the node and deletes it. The first server then recovers and
-/// delivers its copy, which brings the node back. While such a *late create* is possible, the
+/// delivers its copy, which brings the node back. While such a late write is possible, the
 /// client keeps looking for the node, to delete it again.
 ///
 /// The guard has two duties, which `Drop` starts in the background: to delete the node

@@ -1,9 +1,9 @@
 //! Creates missing parent nodes, like `mkdir -p`.
 //!
 //! Suppose that a lock at `/locks/a` sends its first create, and gets `NoNode`. [`with_parents`]
-//! then calls [`ensure_container`], and sends the create again. `/locks/a` is the recipe's *own
-//! node*, the path that the program gave it. It becomes a container. By default, `/locks` becomes
-//! a persistent node.
+//! then calls [`ensure_container`], and sends the create again. The recipe's own node, at the path
+//! `/locks/a` that the program gave it, becomes a container. By default, `/locks` becomes a
+//! persistent node.
 //!
 //! Each `ensure_*` function creates one node and everything above it, through [`create_missing`].
 //! They differ in these arguments:

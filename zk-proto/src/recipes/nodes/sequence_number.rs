@@ -13,8 +13,8 @@
 //! * If the program has chosen the name prefix, a hyphen before ten digits may be a minus sign or
 //!   the end of the prefix, as in `job-1000000000`. Such a number counts as equal to all others.
 //!
-//! Nodes with equal numbers are *tied*, and are ordered by creation. The names do not show that
-//! order, so the caller has to read each node's [`Stat`](crate::record::Stat).
+//! Nodes with equal numbers are tied, and the order of creation breaks the tie. The names do not
+//! show that order, so the caller has to read each node's [`Stat`](crate::record::Stat).
 
 use core::fmt;
 

@@ -1,4 +1,4 @@
-//! Deletes the entry that a take has read, and looks after its item until a take returns it.
+//! Deletes the entry that a take has read, and owns its item until a take returns it.
 //!
 //! The take queues the delete. A background task waits for the reply, and offers the item through
 //! a [handover](super::handover). If no take wants it, or the client closes, the task puts it back.

@@ -5,7 +5,7 @@
 //! the take that has begun the delete. If that one is dropped, any waiting take of this client gets
 //! the item, as in a loop with `select!`.
 //!
-//! An item that the client still owns at its end is lost, and makes `close` fail.
+//! If the client ends while it still owns an item, the item is lost, and `close` fails.
 
 use std::sync::Arc;
 

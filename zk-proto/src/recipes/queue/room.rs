@@ -5,11 +5,11 @@
 //! for one of the client's [slots](super::slots). If it has to wait, a background task watches the
 //! queue for it, in one of two ways:
 //!
-//! * *By list:* it lists the children, which also sets a one-shot watch, and counts the entries.
+//! * **By list:** it lists the children, which also sets a one-shot watch, and counts the entries.
 //!   This is expensive for a long queue, because each take wakes every waiting producer.
-//! * *By `Stat`:* it sets a persistent watch, which is possible without listing. After each change,
-//!   it reads the child count from the `Stat`, and subtracts a cached count of foreign children.
-//!   That count rarely changes, so an occasional list is enough to refresh it.
+//! * **By `Stat`:** it sets a persistent watch, which is possible without listing. After each
+//!   change, it reads the child count from the `Stat`, and subtracts a cached count of foreign
+//!   children. That count rarely changes, so an occasional list is enough to refresh it.
 
 use core::time::Duration;
 use std::sync::{Arc, PoisonError};

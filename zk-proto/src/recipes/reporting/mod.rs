@@ -1,6 +1,6 @@
-//! What recipes tell operators and programs about failures.
+//! Log events, counters and error messages for the failures of recipes.
 //!
-//! [`report`] has the log events and their counters. The other modules word errors.
+//! [`report`] has the log events and their counters. The other modules format errors.
 
 #[cfg(any(feature = "discovery", feature = "json"))]
 pub(super) mod json_error;

@@ -1,4 +1,4 @@
-//! What recipes tell operators: events for `tracing`, and the counters of their failures.
+//! The recipes' `tracing` events and failure counters.
 //!
 //! A `tracing` subscriber may call the client and the recipe, so report outside of all locks.
 

@@ -2,8 +2,7 @@
 //!
 //! A server drops the event of a node that the client may not read, and uses up a one-shot watch
 //! all the same. Watching the parent instead does not help, because the parent's ACL may change
-//! too. So a recipe that waits reads the node's `Stat` from time to time, without a watch. Such a
-//! read is called a *check*.
+//! too. So a recipe that waits checks the node periodically: it reads the `Stat`, without a watch.
 
 use core::{
     fmt,

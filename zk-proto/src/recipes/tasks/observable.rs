@@ -8,7 +8,7 @@
 //! when the client ends. So a status [ends](Status::end) automatically when its publisher is
 //! dropped, or when the client ends if that comes first.
 //!
-//! A handle can also ask the task to *catch up*: to publish everything that has reached the client
+//! A handle can also ask the task to catch up: to publish everything that has reached the client
 //! so far. These requests are numbered, and confirming one also confirms the earlier ones.
 
 use std::{

@@ -2,7 +2,7 @@
 //!
 //! For example, 1,000 small settings take six transactions by default:
 //!
-//! * The first creates the release's node, and an ephemeral *marker* node.
+//! * The first creates the release's node, and an ephemeral marker node.
 //! * The next four create a child for each setting.
 //! * The last stores the settings' count and checksum (`manifest`), deletes the marker, and writes
 //!   the release's name to the pointer.

@@ -1,9 +1,9 @@
 //! Sets of settings that are published as one release.
 //!
-//! A *release* is an immutable version of a configuration, written to nodes of its own. Then the
-//! *pointer*, a node that names the current release, is set to it. `layout` describes the nodes,
-//! `store` writes releases and deletes old ones, and `follow` shows the current one. Begin reading
-//! at [`ConfigReleases`].
+//! A release is an immutable version of a configuration, written to nodes of its own. `layout`
+//! describes the nodes, `store` writes releases and deletes old ones, and `follow` shows the
+//! current one. Begin reading at [`ConfigReleases`], which explains the pointer to the current
+//! release.
 
 mod codec;
 mod draft;

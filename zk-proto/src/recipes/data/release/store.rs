@@ -1,8 +1,8 @@
 //! Lists, publishes, rolls back and deletes releases. [`layout`] describes their nodes.
 //!
 //! A *switch* is the transaction that makes a release current: it writes the release's name to the
-//! pointer, with a compare-and-set. If another client sets the pointer first, that is a *conflict*.
-//! Publishing and rolling back both end with a switch. A *prune* deletes old releases.
+//! pointer, with a compare-and-set. It ends in a conflict if another client sets the pointer first.
+//! Publishing and rolling back both end with a switch. Pruning deletes old releases.
 
 use core::ops::ControlFlow::Break;
 use std::sync::Arc;

@@ -11,8 +11,7 @@ use crate::{
 
 /// The state of [`ConfigReleases`](super::ConfigReleases) at one moment.
 ///
-/// A *release* is a set of settings that are published together. The *pointer* is the node that
-/// names the current release.
+/// That type's docs explain releases, and the pointer that names the current one.
 #[derive(Debug)]
 pub struct ReleaseView<T>(pub(super) SharedView<NamedRelease<T>>);
 

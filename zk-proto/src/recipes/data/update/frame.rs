@@ -1,5 +1,6 @@
-//! What a commit sends before the function's own operations: the checks of its fences, and the
-//! operations of a [`Finisher`]. They come first, so a lost holder is never taken for a conflict.
+//! The first operations of a commit: the checks of its fences, and the operations of a
+//! [`Finisher`]. They precede the function's own operations, so that a lost lock is never mistaken
+//! for a conflict.
 
 use super::wait_if_transient;
 use crate::{

@@ -1,6 +1,6 @@
-//! Validates the reads of a [`Transaction`](super::Transaction) with reads alone: after its
-//! function has failed, or when the server refuses the `multi` that would check its nodes. A
-//! read-only server refuses every `multi`.
+//! Validates the reads of a [`Transaction`](super::Transaction) by repeating them. This is
+//! necessary after its function has failed, or when the server refuses the `multi` that would check
+//! its nodes. A read-only server refuses every `multi`.
 
 use crate::{
     SessionId, Zxid,

@@ -149,7 +149,7 @@ impl CompareAndSet<'_> {
         }
         // Tells the session how this recipe handles a lost reply.
         let sending = match marker {
-            // *Receipt* is the session's word for a marker.
+            // The session calls a marker a receipt.
             Some(marker) => multi.end_with_receipt(marker.session(), marker.path(), self.update.acl.as_deref()),
             None if self.update.effect == Effect::AtLeastOnce => multi.retried_unless_closing().into_future(),
             None => multi.at_most_once().into_future(),

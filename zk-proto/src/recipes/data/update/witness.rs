@@ -1,14 +1,14 @@
-//! Binds a write to the very node that was read.
+//! Makes a write fail if its node was deleted and recreated after the read.
 //!
 //! A node that is deleted and created again has version 0, and servers compare only versions. So
 //! the client first creates a *witness*, an ephemeral child with a unique name, and reads the
-//! node's `czxid` behind it. The write's transaction removes the witness. No client can delete a
-//! node that has a child, so if the witness still exists, the node is still the same.
+//! node's `czxid` in the next request. The write's transaction removes the witness. No client can
+//! delete a node that has a child, so if the witness still exists, the node is still the same.
 //!
-//! A witness is no lock. A client that deletes the node deletes all its witnesses too, so each new
-//! one would make the other clients' deletes fail. Clients that race therefore share one witness.
-//! Its transaction also creates the *gate*, a child with a fixed name. A client that finds the gate
-//! uses the witness that is already there.
+//! A witness is not a lock. A client that deletes the node deletes all its witnesses too, so each
+//! new one would make the other clients' deletes fail. Clients that race therefore share one
+//! witness. Its transaction also creates the *gate*, a child with a fixed name. A client that finds
+//! the gate uses the witness that is already there.
 //!
 //! A witness costs a write, so a set gets one only in an `Update`, and only at version 0, which
 //! every new node has. For other sets, the `czxid` in the reply shows afterwards whether they have

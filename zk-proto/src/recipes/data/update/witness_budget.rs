@@ -1,7 +1,7 @@
 //! Limits the [witnesses](super::witness) that a client has at a time.
 //!
 //! Witnesses are ephemeral, and must leave room for the session's locks. The session counts a node
-//! only after its reply, so thousands of concurrent updates would all find room there.
+//! only after its reply, so thousands of concurrent updates would all pass its check.
 
 use std::sync::{
     Arc,

@@ -65,9 +65,9 @@ pub use view::SharedView;
 ///
 /// # What it guarantees
 ///
-/// A *view* ([`SharedView`]) is a snapshot of the client's cached copy. It shows a value that the
-/// server has had. Within a session, the view returns to an older value only if the servers are
-/// restored from a backup.
+/// A [`SharedView`] is a snapshot of the client's cached copy. It shows a value that the server has
+/// had. Within a session, the view returns to an older value only if the servers are restored from
+/// a backup.
 ///
 /// When the value stops changing and the client has a connection, the view shows the current value.
 /// It may skip intermediate values.

@@ -1,4 +1,4 @@
-//! The view of a value or a release, and how its handles get it from the background task.
+//! The view of a value or a release, which the background task publishes to the handles.
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@
 //! 3. Otherwise watch the nearest such node. When it changes, list again and go to step 2.
 //!
 //! A node's name normally contains a GUID, so finding the name in a list proves that the node
-//! exists. A name without a GUID is *reusable*: by now it may belong to another client's node.
+//! exists. A name without a GUID can be reused, so by now it may belong to another client's node.
 //!
 //! The cases that the standard recipe lacks are in neighbouring files:
 //!

@@ -1,8 +1,9 @@
 //! Finds the contenders of another layout, recipe or library.
 //!
-//! A contender never holds behind such a node, and fails if the node stays for a session timeout.
-//! It must not fail at once: rivals that retry would keep failing on each other's leaving nodes.
-//! A later node only causes a warning, because it either waits, or ignores any holder anyway.
+//! A contender never acquires the lock while such a node is ahead of it, and fails if the node
+//! stays for a session timeout. It must not fail at once: contenders that retry would keep failing
+//! on the nodes that the others are about to delete. A foreign node behind it only causes a
+//! warning, because its owner either waits, or ignores any holder anyway.
 //!
 //! Any ephemeral child with a number at the end of its name counts. The number alone is not enough:
 //! `/locks/order-0000000042` may be the path of another lock.

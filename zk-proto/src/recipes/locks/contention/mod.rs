@@ -1,8 +1,8 @@
 //! The queue of contenders that locks, semaphores and elections share.
 //!
-//! A *contender* is a holder or a waiter. Each contender creates an ephemeral sequential node below
-//! the queue's path. A waiter watches only the nearest node ahead that blocks it, so a contender
-//! that leaves does not wake the whole queue. A contender becomes a holder when a single child list
+//! Each contender, whether it holds or waits, creates an ephemeral sequential node below the
+//! queue's path. A waiter watches only the nearest node ahead that blocks it, so a contender that
+//! leaves does not wake the whole queue. A contender becomes a holder when a single child list
 //! contains its node, and no blocking node ahead of it.
 //!
 //! [`ContenderQueue`] has the retry loops. [`attempt`] creates one node, waits, and decides that
@@ -342,7 +342,7 @@ pub(crate) enum WhenBusy {
     Return,
 }
 
-/// How a recipe names its nodes, and which earlier nodes *block* a contender. In a read-write lock,
+/// How a recipe names its nodes, and which earlier nodes block a contender. In a read-write lock,
 /// for example, only writers' nodes block a reader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NamingRules {

@@ -208,7 +208,7 @@ mod tests {
         );
     }
 
-    /// A *successor* replaces the node of a write lock that is downgraded, and normally keeps its
+    /// A downgrade replaces the node of a write lock with a successor, which normally keeps its
     /// number. At `i32::MAX` it would be tied with the waiters, and lose as the newest node. So it
     /// gets `i32::MAX - 1`. `i32::MIN` is just past the wrap, and counts as `i32::MAX`.
     #[test]

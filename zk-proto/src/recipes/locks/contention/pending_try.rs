@@ -1,4 +1,4 @@
-//! Lets only those tries of one client create a node that can get the lock.
+//! Limits a client's concurrent try-locks, so that only those that can succeed create a node.
 
 use super::ContenderQueue;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
     },
 };
 
-/// A *try* (a call of `acquire_now`) that is creating its node and listing the queue.
+/// A try-lock (a call of `acquire_now`) that is creating its node and listing the queue.
 ///
 /// A try lists the lock's children, creates a node if the lock is free, and lists them again. If
 /// 100 tries of one client start together, all find the lock free, but only one can get an

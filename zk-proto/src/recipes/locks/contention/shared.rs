@@ -3,8 +3,9 @@
 //! If each call had a node, each would list the nodes of all others. So the calls take [`Turns`], and
 //! only the first contends. Its turn lasts until its node's delete is queued, or its guard is lost.
 //!
-//! A call that is cancelled while it contends leaves its attempt, and so its place in the queue, to
-//! the next. Otherwise calls with a time limit would keep starting at the end, with too little time.
+//! If the contending call is cancelled, the next call takes over its attempt and its place in the
+//! queue. Otherwise calls with a time limit would keep starting at the end of the queue, and time
+//! out.
 
 use core::ptr::fn_addr_eq;
 use std::sync::Arc;

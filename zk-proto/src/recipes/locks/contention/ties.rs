@@ -20,7 +20,7 @@ use crate::{
 impl ContenderQueue {
     /// Finds the place of `own` among the nodes `tied`. `own.created()` is its `czxid`.
     ///
-    /// A tied node may be gone by the time it is read. Its owner may have *downgraded* a write lock
+    /// A tied node may be gone by the time it is read. Its owner may have downgraded a write lock
     /// to a read lock, which replaces the node with one of a lower number. The list lacks that new
     /// node, so a contender that seems to be first needs a second round:
     ///

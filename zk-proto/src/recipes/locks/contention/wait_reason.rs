@@ -1,4 +1,4 @@
-//! Lets a call with a time limit tell a busy recipe from an outage.
+//! Records why a call waits, so that its timeout can distinguish contention from an outage.
 
 use core::time::Duration;
 use std::sync::{Arc, Mutex, PoisonError};

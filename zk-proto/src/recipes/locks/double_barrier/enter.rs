@@ -1,4 +1,5 @@
-//! Entering: a member creates its node, and acts on [`Snapshot`]s until it is inside or times out.
+//! Enters the barrier. A member creates its node, and acts on [`Snapshot`]s until it is inside or
+//! times out.
 
 use super::{
     DoubleBarrier, DoubleBarrierGuard, DoubleBarrierLayout, is_conflict, members,

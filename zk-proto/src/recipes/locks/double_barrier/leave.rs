@@ -1,4 +1,5 @@
-//! Leaving: a member waits for the others in a fixed order, and the last one closes the barrier.
+//! Leaves the barrier. A member waits for the others in a fixed order, and the last one closes the
+//! barrier.
 
 use super::{DoubleBarrier, DoubleBarrierLayout, is_conflict, members};
 use crate::{

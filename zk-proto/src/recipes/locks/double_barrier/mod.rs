@@ -1,8 +1,8 @@
 //! A double barrier: members begin a computation together, and end it together.
 //!
-//! Each member creates an ephemeral child of the barrier's node, and waits for the child `ready`.
-//! A member that counts enough members in a [`roll_call`] creates `ready`, which opens the barrier.
-//! The time until `ready` is deleted is a *round*, identified by the `czxid` of `ready`.
+//! Each member creates an ephemeral child of the barrier's node, and waits for the child `ready`. A
+//! member that counts enough members in a [`roll_call`] creates `ready`, which opens the barrier.
+//! The [round](DoubleBarrier) lasts until `ready` is deleted, and is identified by its `czxid`.
 //!
 //! To [`enter`] or [`leave`], a member reads the barrier's children, and derives its next step from
 //! them. The last member to leave closes the barrier by deleting `ready`.

@@ -1,8 +1,9 @@
 //! The roll call, which keeps dead members from opening the barrier.
 //!
 //! The node of a crashed process stays until its session expires. So a member that finds enough
-//! nodes *calls the roll*: it writes its name to the barrier's node. Each waiting member *answers*
-//! by writing to its own node. The caller opens the barrier when enough members have answered.
+//! nodes starts a roll call: it writes its name to the barrier's node. Each waiting member
+//! answers by writing to its own node. The caller opens the barrier when enough members have
+//! answered.
 //!
 //! Only members that arrived before the call count, so all of them were alive at that moment. A
 //! later arrival, which may be one of them after a restart, calls the roll again. Another member

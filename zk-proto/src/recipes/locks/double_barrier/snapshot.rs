@@ -75,7 +75,7 @@ impl Snapshot {
     }
 
     /// Reads the barrier while this snapshot still watches `ready`. The member is inside if it saw
-    /// `ready` created *before* it sent its latest read.
+    /// `ready` created before it sent its latest read.
     ///
     /// If `ready` is already gone, the last change of the children identifies the round. A read that
     /// was sent before the event may be older than the opening. It would then lack members of the

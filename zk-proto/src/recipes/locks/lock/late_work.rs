@@ -1,9 +1,9 @@
 //! Warns when the work of [`run`](super::LockGuard::run) continues after the loss of its guard.
 //!
-//! The *work* is the future that the program passes to `run`. A background task warns if it still
-//! exists `WORK_GRACE` (1 s) after the loss. The task misses work that ends sooner, or that blocks
-//! the thread on which the task runs. So `run` also checks when the work completes. Each guard
-//! warns at most once, and not after the program has closed the client.
+//! A background task warns if the future that the program has passed to `run` still exists
+//! `WORK_GRACE` (1 s) after the loss. The task misses work that ends sooner, or that blocks the
+//! thread on which the task runs. So `run` also checks when the work completes. Each guard warns at
+//! most once, and not after the program has closed the client.
 
 use super::{guard::SharedState, status::LockStatus};
 use crate::{

@@ -1,5 +1,5 @@
-//! Keeps a guard's node while a closure of [blocking work](super::blocking) runs, even if the guard
-//! is dropped, released or abandoned meanwhile.
+//! Keeps a guard's node while a [blocking closure](super::blocking) runs, even if the guard is
+//! dropped, released or abandoned meanwhile.
 
 use std::sync::Arc;
 

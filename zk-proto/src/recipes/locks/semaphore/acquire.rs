@@ -19,12 +19,12 @@
 //! waits for a higher maximum before step 1, because holding the lock would block smaller calls.
 //!
 //! The internal lock does not enforce the maximum, because a caller can lose the lock. The maximum
-//! holds because every caller counts *after* creating its nodes: the owner of the newest node sees
-//! all leases.
+//! holds because every caller counts only after creating its nodes: the owner of the newest node
+//! sees all leases.
 //!
-//! A *try* is a call that does not wait (`WhenBusy::Return`). Of two concurrent tries, one could
-//! find the lock taken and fail, although leases are free. So a try for one lease under a fixed
-//! maximum skips the lock: it creates its node, and succeeds if the older nodes leave room. A
+//! A try-acquire (`WhenBusy::Return`) does not wait. Of two concurrent tries, one could find the
+//! lock taken and fail, although leases are free. So a try for one lease under a fixed maximum
+//! skips the lock: it creates its node, and succeeds if the older nodes leave room. A
 //! [`HolderLimit`] decides that by sequence numbers, so only Curator's layout has one.
 
 use std::{collections::BTreeSet, future::pending};

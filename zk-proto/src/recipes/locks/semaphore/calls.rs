@@ -4,7 +4,7 @@
 //! own turn, a peak of calls with a time limit would all reach the lock too late.
 //!
 //! So the calls wait here, in order. A background task takes the turns, and in each it gets the
-//! leases of all calls that fit. They go to the calls that wait by then.
+//! leases of all calls that fit. The leases go to the calls that are waiting at that point.
 
 use std::{collections::BTreeMap, sync::Arc};
 

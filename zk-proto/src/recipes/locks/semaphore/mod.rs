@@ -1,10 +1,10 @@
 //! A fair distributed counting semaphore.
 //!
-//! A *lease* is one permit, held as an ephemeral node. A caller first acquires an *internal lock*,
-//! so that only one at a time tries to get leases. That lock has the same queue as a
+//! As in Curator, each permit is a lease, held as an ephemeral node. A caller first acquires an
+//! internal lock, so that only one at a time tries to get leases. That lock has the same queue as a
 //! [`Lock`](super::Lock). The caller then creates one node per lease, and counts all lease nodes
-//! ([`acquire`]). One task does that for all waiting [`calls`] of a client. [`maximum`] reads how many
-//! leases are allowed. A [`Lease`] wraps a [`LockGuard`] for its node.
+//! ([`acquire`]). One task does that for all waiting [`calls`] of a client. [`maximum`] reads how
+//! many leases are allowed. A [`Lease`] wraps a [`LockGuard`] for its node.
 
 mod acquire;
 mod calls;

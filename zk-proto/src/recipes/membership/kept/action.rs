@@ -98,7 +98,7 @@ mod tests {
     /// The caller has set new data since the node was last seen.
     const OUTDATED: KnownData = KnownData { generation: WANTED_GENERATION - 1, mzxid: SEEN_WRITE };
 
-    /// Describes a client that wants an ephemeral node. If a *foreign* node occupies the path
+    /// Describes a client that wants an ephemeral node. If a foreign node occupies the path
     /// (another client's, or one of the wrong mode), this client waits until that node is deleted.
     fn ephemeral_view(known: Option<KnownData>) -> LocalView<'static> {
         LocalView {

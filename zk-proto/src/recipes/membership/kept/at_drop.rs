@@ -1,4 +1,4 @@
-//! Keeps the last data of a dropped handle from undoing what has come after the drop.
+//! Skips the final write if the node changed after its handle was dropped.
 //!
 //! Suppose that a program keeps a node, drops the handle at once, and deletes the node. The
 //! background task writes the data only afterwards, and must not create the node again. It has no

@@ -6,7 +6,7 @@
 //! new check of the node: the task infers nothing from the event itself. Begin reading at
 //! [`KeptNode`], then [`action`].
 //!
-//! The client numbers the caller's *desired data* locally: each new value is a new *generation*.
+//! Each value that the caller sets as the desired data gets a new, local generation number.
 
 mod action;
 mod at_drop;

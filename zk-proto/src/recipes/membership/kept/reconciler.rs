@@ -2,8 +2,8 @@
 //!
 //! The node must exist with the caller's data, although sessions expire and other clients may
 //! delete or change it. So after each event, the task checks the node with a watched `exists`, and
-//! *repairs* it if needed: recreates, replaces or overwrites it. It runs one [`StepFuture`] at a time,
-//! such as a create followed by a check.
+//! repairs it if needed: recreates, replaces or overwrites it. It runs one [`StepFuture`] at a
+//! time, such as a create followed by a check.
 //!
 //! The task waits in `next_event`, records a step's result in `handle_outcome` or `handle_failure`,
 //! and continues in `start_next_step`.
@@ -644,7 +644,7 @@ impl Reconciler {
 /// | the reply was lost, or the node has changed | chooses the next step from the node's `Stat` |
 /// | the session has ended | waits for a new one |
 /// | throttling | backs off |
-/// | a *refusal*: an ACL, a quota or a read-only server | reports it, and retries after a back-off or a watch event |
+/// | a refusal: an ACL, a quota or a read-only server | reports it, and retries after a back-off or a watch event |
 /// | another error that needs intervention, such as an ephemeral parent | reports it, and schedules no retry |
 /// | any other error | reports it, and backs off |
 impl Reconciler {

@@ -1,9 +1,9 @@
 //! The requests with which a [`KeptNode`](super::KeptNode) creates and repairs its node, and cleans
 //! up after lost creates.
 //!
-//! They are grouped into *steps*. For example, the `write` step sends a `setData` together with a
-//! *check*: an `exists` that sets a watch. This takes one round trip, and the check sees the effect
-//! of the write.
+//! One step of the task can send several requests. For example, the `write` step sends a `setData`,
+//! and checks the node with an `exists` that sets a watch. This takes one round trip, and the check
+//! sees the effect of the write.
 //!
 //! A write to the node fires the previous watch, so each write needs a new check (CURATOR-258).
 //!

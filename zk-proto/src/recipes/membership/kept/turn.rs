@@ -1,11 +1,11 @@
-//! Lets one handle of a client keep a path at a time.
+//! Allows each client only one active handle per path.
 //!
 //! The server cannot tell two handles of one session apart. Both would treat the node as their own,
 //! overwrite each other's data, and delete the node when either is dropped.
 //!
-//! So a later handle fails with `NodeExists`, and sends nothing. It begins when the earlier ones
-//! are given up, because `kept = node.keep()` drops the old handle only after it has made the new
-//! one.
+//! So a later handle fails with `NodeExists`, and sends nothing. It becomes active once the earlier
+//! ones are given up. That is necessary because `kept = node.keep()` drops the old handle only
+//! after it has made the new one.
 
 use super::{
     KeptMode, KeptSpec,

@@ -1,7 +1,7 @@
-//! Divides named units of work, the *partitions*, among the members of a group.
+//! Divides partitions, which are named units of work, among the members of a group.
 //!
 //! For example, two consumers divide `p0` to `p3`. Each registers an ephemeral node, and computes
-//! from the member list which two partitions it should have: its *share*. It then acquires a
+//! from the member list which two partitions are its [share](ShareState). It then acquires a
 //! [lock](crate::recipes::Lock) for each of them. When a third consumer joins, the members may
 //! briefly disagree about the shares. That is safe: the newcomer cannot start on a partition until
 //! the old owner has released its lock.
@@ -699,7 +699,7 @@ async fn acquire_repeatedly(client: &Client, lock: &Lock, partition: &Arc<str>, 
 /// The state of one member, shared by its handles and its background tasks. Cheap to clone.
 ///
 /// For example, `p0` is assigned to this member. The task that watches the member list adds it to
-/// `ShareState::due`. That wakes the task of `p0`, which acquires the lock and *offers* the
+/// `ShareState::due`. That wakes the task of `p0`, which acquires the lock and offers the
 /// partition: it queues the guard here, until the program takes it with `Share::next`.
 #[derive(Clone, Debug)]
 struct SharedStatus {
@@ -891,7 +891,7 @@ impl Status for Published {
     }
 }
 
-/// Why a member has *ended*, after which it acquires no more partitions.
+/// Why a member has stopped acquiring partitions for good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EndReason {
     Left,

@@ -1,4 +1,4 @@
-//! Keeps an entry that a consumer cannot take from blocking the entries behind it.
+//! Prevents head-of-line blocking by an entry that a consumer cannot take.
 //!
 //! Suppose that the first entry has an ACL which denies this consumer access. Each take would begin
 //! with that entry, and fail. So once an entry has failed twice, the consumer deprioritizes it: it

@@ -1,10 +1,10 @@
-//! Keeps a take from deleting a newer entry of the same name.
+//! Prevents a take from deleting a newer entry of the same name.
 //!
 //! At an exhausted sequence counter, each new entry is called `qn-2147483647` and has version 0. A
 //! slow consumer could read one item, and delete the next, which no consumer would then get.
 //!
 //! So the consumer reads the queue's node before the entry, and writes that node's data back in the
-//! transaction that deletes the entry. That write is the *fence*. If another consumer has taken an
+//! transaction that deletes the entry. That write acts as a fence: if another consumer has taken an
 //! item in between, the node's version has changed, and the transaction fails.
 
 use bytes::Bytes;

@@ -5,7 +5,7 @@
 //! a receipt: an ephemeral node with a unique name. Takes do the same.
 //!
 //! A stalled server may still deliver the lost transaction after the client has resent it. That
-//! *late copy* fails with `NodeExists` as long as the receipt exists.
+//! [late write](crate::recipes::lost_write) fails with `NodeExists` as long as the receipt exists.
 //!
 //! A [`Receipt`] value is a guard that deletes the node in the background.
 

@@ -3,7 +3,7 @@
 //! A new item wakes all idle workers, but only one of them can claim it. If 100 workers reacted at
 //! once, every item would cost 99 failed writes.
 //!
-//! So a worker sleeps for a random time, between zero and its current *maximum delay*, before it
+//! So a worker sleeps for a random time, between zero and its current maximum delay, before it
 //! lists the queue again. The maximum delay starts at zero, grows while the worker gets no item,
 //! and returns to zero when the worker gets one. The most recent winners therefore claim a new item
 //! at once. The other workers get their turn only if those winners are busy, gone or hung.

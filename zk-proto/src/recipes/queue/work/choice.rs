@@ -1,7 +1,7 @@
 //! Decides which of the free entries a worker tries next.
 //!
 //! If 20 workers all try the first entry, 19 of them waste a write. So each worker picks at random
-//! from a *window* of entries at the head of the queue. The window starts at one entry, which keeps
+//! from a window of entries at the head of the queue. The window starts at one entry, which keeps
 //! the exact order. It doubles when the worker loses a race, and shrinks with each win.
 //!
 //! The tasks of one worker do not race at all, because each reserves the entry that it picks. No

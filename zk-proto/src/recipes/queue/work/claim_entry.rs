@@ -1,9 +1,9 @@
 //! Claims a given entry, and turns the claim into a [`Delivery`].
 //!
 //! [`claim`](super::claim) has the requests that create a claim. This module applies the queue's
-//! [`divert_after`](super::WorkQueue::divert_after) setting to them. With `divert_after(3)`, for example,
-//! each claim increments the entry's version, and the worker that makes the fourth claim moves the
-//! item to a separate queue, the *dead letters*, instead of delivering it.
+//! [`divert_after`](super::WorkQueue::divert_after) setting to them. With `divert_after(3)`, for
+//! example, each claim increments the entry's version, and the worker that makes the fourth claim
+//! moves the item to the dead-letter queue instead of delivering it.
 
 use super::{
     Delivery,

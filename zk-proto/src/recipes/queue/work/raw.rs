@@ -1,4 +1,4 @@
-//! A work queue without its codec: the settings, what its clones share, and the ways to take.
+//! A work queue without its codec: its settings, the state that its clones share, and its takes.
 
 use core::time::Duration;
 use std::sync::{Arc, atomic::AtomicBool};

@@ -1,8 +1,8 @@
 //! Keeps an item's key and attempts in the name of its entry, when the item moves to a new node.
 //!
 //! In the native layout, a put names its entry `e-<priority>-<uuid>-<number>`. A move replaces the
-//! UUID by a *tag* of the same length, `-<attempts>-<key>`, so that all releases take the item. No
-//! UUID begins with a dash.
+//! UUID by a tag of the same length, `-<attempts>-<key>`, so that all versions of this crate can
+//! take the item. No UUID begins with a dash.
 
 use super::super::entries::name_format::{NameFormat, PRIORITY_LENGTH, UUID_LENGTH};
 

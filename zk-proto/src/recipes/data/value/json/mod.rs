@@ -28,7 +28,7 @@ use crate::recipes::{
 /// It writes UTF-8. It reads UTF-8, and UTF-16 that has a byte-order mark. For a type that has
 /// only `Deserialize`, use [`FromJson`].
 ///
-/// `ConfigReleases` publishes a configuration as a *release*, a map of named *settings*. Each field
+/// `ConfigReleases` publishes a configuration as a release, a map of named settings. Each field
 /// of the value becomes one setting.
 ///
 /// JSON has no infinity and no NaN, so a recipe's write of one fails with
@@ -62,7 +62,7 @@ use crate::recipes::{
 /// everything, so use them to remove a field that the type no longer writes.
 ///
 /// A stored field that the type does not have, such as one of a newer version of the program, is
-/// *unknown*. It stays with its object, and is removed with it. The key identifies an object, even
+/// unknown. It stays with its object, and is removed with it. The key identifies an object, even
 /// if the update assigns a new one, or another variant that only adds or only omits fields. In a
 /// list, only the unchanged value identifies an element.
 ///

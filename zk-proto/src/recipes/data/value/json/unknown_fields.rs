@@ -1,8 +1,9 @@
 //! Finds the stored fields that a type neither reads nor writes.
 //!
 //! A field that is not written back may still be read: an alias, a `null` that the type skips, or a
-//! map key in another spelling. Usually its [`Usage`] tells. In a buffered value, a *probe* does:
-//! the field is unknown if the text decodes to the same value with nonsense in its place.
+//! map key in another spelling. Its [`Usage`] usually shows that, but not inside a buffered value.
+//! There, a probe replaces the field with nonsense. The field is unknown if the text still decodes
+//! to the same value.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! Moves due items from their buckets to the tail of the queue.
 //!
 //! Every worker watches the three child lists above the earliest bucket, and sleeps until that is
-//! due. None is elected: a random pause lets one wake first. The transaction that creates an item's
-//! entry also deletes its delayed node, so two movers cannot duplicate it.
+//! due. The workers elect no mover: a random delay lets one of them wake first. The transaction
+//! that creates an item's entry also deletes its delayed node, so two movers cannot duplicate it.
 
 use core::time::Duration;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Tells a broken host from failing jobs.
+//! Distinguishes a broken host from failing jobs.
 //!
-//! A runner on a broken host fails at once, so it would use up the attempts of a whole backlog. Only
-//! a comparison shows that the host is at fault. So each runner keeps an ephemeral node below
-//! `<path>/workers`, and deletes it while it is failing.
+//! A runner on a broken host fails at once, so it would use up the attempts of a whole backlog.
+//! Only a comparison with other runners shows that the host is at fault. So each runner keeps an
+//! ephemeral node below `<path>/workers`, and deletes it while it is failing.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

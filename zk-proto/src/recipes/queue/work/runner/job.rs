@@ -1,4 +1,4 @@
-//! What a handler gets and returns.
+//! The argument and the error type of a job handler.
 
 use core::{any::Any, fmt, ops::Deref, pin::Pin, time::Duration};
 use std::{

@@ -2,10 +2,10 @@
 //!
 //! One search finds entries for all free slots. Each entry then passes four stages:
 //!
-//! 1. It is *read*, because a counted claim writes its data back.
-//! 2. It is *claimed*, as soon as a slot is free.
-//! 3. Its handler *runs*.
-//! 4. It is *settled*: deleted, delayed or diverted.
+//! 1. It is read, because a counted claim writes its data back.
+//! 2. It is claimed, as soon as a slot is free.
+//! 3. Its handler runs.
+//! 4. It is settled: deleted, delayed or diverted.
 //!
 //! Only stages 2 and 3 use the slot. So while jobs are short, each round trip carries the ack of one
 //! job, the claim of the next, and the read of a third.
