@@ -18,14 +18,23 @@ pub(crate) struct Turns(Observable<Line>);
 
 #[derive(Default)]
 struct Line {
-    /// By number. It is the turn of the first.
+    /// By number.
     calls: BTreeMap<u64, Observable<Place>>,
+    /// The call whose turn it is.
+    current: Option<u64>,
     last_number: u64,
 }
 
 struct Place {
     has_turn_come: bool,
     is_probed: bool,
+}
+
+/// Which waiting call gets a turn that has ended.
+#[derive(Clone, Copy)]
+enum Successor {
+    Oldest,
+    Newest,
 }
 
 impl Default for Turns {
@@ -41,6 +50,7 @@ impl Turns {
             let place = Observable::new(Place { has_turn_come: line.calls.is_empty(), is_probed: false });
             line.last_number += 1;
             line.calls.insert(line.last_number, place.clone());
+            line.current.get_or_insert(line.last_number);
             Turn { turns: self.clone(), number: line.last_number, place, _owner: owner }
         })
     }
@@ -53,31 +63,39 @@ impl Turns {
     /// Removes the calls that do not [answer probes](Turn::answer_probes), because the program no longer
     /// polls them. Returns when the client closes.
     pub(crate) async fn skip_unpolled_calls(&self, client: &Client) {
-        // Only the first call can block the others. If it does, more of them are likely to.
-        let mut probed_calls = 1;
+        // Only the current call can block the others. If it does, more of them are likely to.
+        let mut probes_all = false;
         loop {
             let calls = self.0.with(|line| {
-                Vec::from_iter(line.calls.iter().take(probed_calls).map(|(number, place)| (*number, place.clone())))
+                let numbers = line.current.filter(|_| !probes_all).map_or(0..=u64::MAX, |current| current..=current);
+                Vec::from_iter(line.calls.range(numbers).map(|(number, place)| (*number, place.clone())))
             });
             calls.iter().for_each(|(_, place)| place.update(|place| !mem::replace(&mut place.is_probed, true)));
             if !sleep_while_open(client, PROBE_TIMEOUT).await {
                 return;
             }
             let unpolled = calls.iter().filter(|(_, place)| place.with(|place| place.is_probed));
-            let skipped = unpolled.filter(|(number, _)| self.remove(*number)).count();
-            probed_calls = if skipped > 0 { usize::MAX } else { 1 };
+            probes_all = unpolled.filter(|(number, _)| self.remove(*number, Successor::Oldest)).count() > 0;
         }
     }
 
     /// Lets the call go on without waiting. Returns whether it was in the line.
-    fn remove(&self, number: u64) -> bool {
-        let Some((removed, first)) = self.0.with(|line| {
+    fn remove(&self, number: u64, successor: Successor) -> bool {
+        let Some((removed, next)) = self.0.with(|line| {
             let removed = line.calls.remove(&number)?;
-            Some((removed, line.calls.first_key_value().map(|(_, place)| place.clone())))
+            if line.current != Some(number) {
+                return Some((removed, None));
+            }
+            let next = match successor {
+                Successor::Oldest => line.calls.first_key_value(),
+                Successor::Newest => line.calls.last_key_value(),
+            };
+            line.current = next.map(|(number, _)| *number);
+            Some((removed, next.map(|(_, place)| place.clone())))
         }) else {
             return false;
         };
-        for place in first.into_iter().chain([removed]) {
+        for place in next.into_iter().chain([removed]) {
             place.update(|place| !mem::replace(&mut place.has_turn_come, true));
         }
         true
@@ -117,7 +135,12 @@ impl Turn {
 
     /// Gives the place up before the drop.
     pub(crate) fn pass(&self) {
-        self.turns.remove(self.number);
+        self.turns.remove(self.number, Successor::Oldest);
+    }
+
+    /// As [`pass`](Self::pass), but the call that has waited least goes next.
+    pub(crate) fn pass_to_newest(&self) {
+        self.turns.remove(self.number, Successor::Newest);
     }
 }
 

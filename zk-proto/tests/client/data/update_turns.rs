@@ -90,3 +90,19 @@ async fn unpolled_updates_block_no_other_and_finish_later() {
     assert!(unpolled.await.iter().all(Result::is_ok));
     assert_eq!(stored(&client).await, "101");
 }
+
+#[tokio::test(start_paused = true)]
+async fn updates_still_finish_if_callers_time_out_under_overload() {
+    // The node takes one update in two round trips, so about 500 in the ten seconds.
+    for calls_per_second in [60, 200] {
+        let (_cluster, client) = cluster_and_client().await;
+        let calls = (0..10 * calls_per_second).map(async |call| {
+            tokio::time::sleep(SECOND * call / calls_per_second).await;
+            timeout(SECOND / 4, add_one_below(&client, u32::MAX)).await.is_ok()
+        });
+
+        let finished = join_all(calls).await.into_iter().filter(|is_finished| *is_finished).count();
+
+        assert!(finished > 250, "{finished} at {calls_per_second} a second");
+    }
+}

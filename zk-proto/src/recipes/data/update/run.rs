@@ -70,6 +70,7 @@ impl Update {
                 },
                 never = turn.turn().answer_probes() => never,
             };
+            turn.turn().pass();
             drop(turn);
             if matches!(attempt, WriteAttempt::Unknown) {
                 *may_be_applied = true;

@@ -96,3 +96,11 @@ impl UpdateTurn {
         &self.turn
     }
 }
+
+/// An update that still has its turn was cancelled, or has failed. If its caller's time was up, the
+/// oldest of the others would run out of time too, and under overload none would ever finish.
+impl Drop for UpdateTurn {
+    fn drop(&mut self) {
+        self.turn.pass_to_newest();
+    }
+}
