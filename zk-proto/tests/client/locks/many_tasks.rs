@@ -13,7 +13,7 @@ use tokio::{
 };
 use zk_proto::{
     Client, ErrorKind,
-    recipes::{Lock, LockStatus, Loss, RwLock, Semaphore, SemaphoreLayout, TimeLease, ensure_path},
+    recipes::{Lock, LockStatus, Loss, Queue, RwLock, Semaphore, SemaphoreLayout, TimeLease, ensure_path},
 };
 use zk_testing::tokio::Cluster;
 
@@ -276,6 +276,34 @@ async fn an_unpolled_try_or_time_lease_keeps_no_internal_lock() {
         drop(timeout(SECOND, other.acquire()).await.unwrap().unwrap());
         timeout(SECOND, other_lease.obtain_now(MINUTE).or_none()).await.unwrap().unwrap().unwrap();
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unpolled_take_loses_its_turn_and_finishes_later() {
+    for round_trips in 0..12 {
+        let (_cluster, client, rival) = two_clients().await;
+        let queue = |client| Queue::new(client, "/q").unwrap().in_turn();
+        let (own, other) = (queue(&client), queue(&rival));
+        let mut unpolled = pin!(own.take());
+        timeout(ROUND_TRIP * round_trips + ROUND_TRIP / 2, &mut unpolled).await.unwrap_err();
+
+        other.put(b"first").await.unwrap();
+        assert_eq!(timeout(3 * SECOND, other.take()).await.unwrap().unwrap().into_item().data(), "first");
+
+        other.put(b"second").await.unwrap();
+        assert_eq!(timeout(SECOND, unpolled).await.unwrap().unwrap().into_item().data(), "second");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_take_keeps_its_turn() {
+    let (_cluster, client, rival) = two_clients().await;
+    let queue = Queue::new(&client, "/q").unwrap().in_turn();
+    let _take = spawn(async move { queue.take().await });
+
+    sleep(MINUTE).await;
+
+    assert!(Lock::new(&rival, "/q-turn").unwrap().acquire_now().or_none().await.unwrap().is_none());
 }
 
 #[tokio::test(start_paused = true)]
