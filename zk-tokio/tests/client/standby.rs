@@ -1,13 +1,20 @@
 //! The standby's log, its metrics, and tests that pause the clock.
 
 use std::{
+    future::poll_fn,
     io::{self, Write},
-    sync::{Arc, Mutex},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicUsize, Ordering::SeqCst},
+    },
     thread,
     time::{Duration, Instant},
 };
 
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::TcpStream,
+    time::{sleep, timeout},
+};
 use zk_testing::TestServer;
 use zk_tokio::{Builder, Connector, End, OnExpiry};
 
@@ -69,12 +76,50 @@ async fn a_connector_has_a_standby_and_follows_a_clock_that_is_paused_later() {
     let heartbeats = client.metrics().heartbeats.count();
     block_until(|| client.metrics().heartbeats.count() > heartbeats);
     while client.metrics().on_standby {
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        sleep(Duration::from_millis(5)).await;
     }
 
     tokio::time::pause();
 
     timeout(Duration::from_millis(200), client.sleep(Duration::from_millis(100))).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn an_idle_client_is_not_polled_between_its_heartbeats_but_gets_its_takeover() {
+    let server = TestServer::start().unwrap();
+    let (client, driver) = builder(&server).build([1; 32]);
+    let polls = Arc::new(AtomicUsize::new(0));
+    let (counter, mut driving) = (polls.clone(), Box::pin(zk_tokio::drive(driver)));
+    tokio::spawn(poll_fn(move |cx| {
+        counter.fetch_add(1, SeqCst);
+        driving.as_mut().poll(cx)
+    }));
+    let next_heartbeat = async || {
+        let heartbeats = client.metrics().heartbeats.count();
+        while client.metrics().heartbeats.count() == heartbeats {
+            sleep(Duration::from_millis(5)).await;
+        }
+    };
+
+    // On a busy machine, a late reply may cause a probe. So one quiet gap is enough.
+    let quiet_gap = async {
+        loop {
+            next_heartbeat().await;
+            sleep(Duration::from_millis(50)).await;
+            let before = polls.load(SeqCst);
+            // Longer than the interval of probes.
+            sleep(Duration::from_millis(700)).await;
+            if polls.load(SeqCst) == before {
+                break;
+            }
+        }
+    };
+    timeout(LIMIT, quiet_gap).await.unwrap();
+
+    let heartbeats = client.metrics().heartbeats.count();
+    block_until(|| client.metrics().heartbeats.count() > heartbeats + 4);
+    assert!(client.metrics().on_standby);
+    assert_eq!(client.metrics().expired, 0);
 }
 
 #[tokio::test]

@@ -5,12 +5,15 @@
 //! the task at home regularly. If a probe is unanswered when the next one is due, the standby takes
 //! the driver, and keeps it until the answer.
 //!
+//! The reply to a heartbeat shows all that an answer does: the task runs, and the runtime serves its
+//! timers and sockets. So an idle client without guards is probed only once such a reply is late.
+//!
 //! The adapter provides the thread and the timers, as a [`Host`].
 
 use core::{
     future::poll_fn,
     pin::{Pin, pin},
-    sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst},
+    sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst},
     task::{Context, Poll, Waker},
     time::Duration,
 };
@@ -28,6 +31,10 @@ use crate::{
 
 /// Timers cannot keep much shorter intervals.
 const MIN_INTERVAL_MS: u32 = 10;
+
+/// A heartbeat's reply is late after the interval divided by this number. The standby rounds that
+/// deadline up to the same unit, so that one wake-up serves many clients.
+const LATENESS_DIVISOR: u32 = 4;
 
 /// For all clients together.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -102,9 +109,11 @@ where
 {
     driver.suggest_no_dedicated_thread();
     let client = driver.core().shared();
+    let interval_ms = probe_interval_ms(client.lock().session.timeout());
     let slot = Arc::new(Slot {
         future: Mutex::new(Some(Box::pin(drive(driver)))),
-        interval_ms: AtomicU32::new(probe_interval_ms(&client)),
+        interval_ms: AtomicU32::new(interval_ms),
+        idle_until_ms: AtomicU64::new(0),
         host,
         client,
         is_probed: AtomicBool::new(false),
@@ -201,6 +210,8 @@ struct Slot<H> {
     /// Follows the session timeout, which is behind the client's lock. An idle standby must not
     /// wait for that lock, because a SASL mechanism can block under it.
     interval_ms: AtomicU32,
+    /// The uptime at which an idle client's next heartbeat is late. Zero for any other client.
+    idle_until_ms: AtomicU64,
     host: H,
     client: Arc<Shared>,
     /// Whether a probe waits for its answer.
@@ -223,14 +234,30 @@ impl<H: Host> Slot<H> {
                 *future = None;
                 return Poll::Ready(());
             }
-            // A server may grant a much shorter timeout than the client has asked for.
-            let interval_ms = probe_interval_ms(&self.client);
-            if self.interval_ms.load(SeqCst) != interval_ms {
-                self.interval_ms.store(interval_ms, SeqCst);
+            self.update_schedule();
+        }
+        if self.has_ended.load(SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Tells the standby when to probe. Takes the client's lock.
+    fn update_schedule(&self) {
+        let state = self.client.lock();
+        // A server may grant a much shorter timeout than the client has asked for.
+        let interval_ms = probe_interval_ms(state.session.timeout());
+        let lateness_ms = u64::from(interval_ms / LATENESS_DIVISOR);
+        let late_at = state.session.idle_until().map(|due| due + Duration::from_millis(lateness_ms));
+        let idle_for = late_at.map(|at| at.saturating_since(state.now())).filter(|left| !left.is_zero());
+        drop(state);
+        let idle_until_ms =
+            idle_for.map_or(0, |left| ((self.host.uptime() + left).as_millis() as u64).next_multiple_of(lateness_ms));
+        let previous = (self.interval_ms.load(SeqCst), self.idle_until_ms.load(SeqCst));
+        if previous != (interval_ms, idle_until_ms) {
+            self.interval_ms.store(interval_ms, SeqCst);
+            self.idle_until_ms.store(idle_until_ms, SeqCst);
+            if interval_ms != previous.0 || idle_until_ms < previous.1 {
                 self.wake(Side::Standby);
             }
         }
-        if self.has_ended.load(SeqCst) { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Never returns.
@@ -250,6 +277,9 @@ impl<H: Host> Slot<H> {
         loop {
             let Some(interval) = self.wait_for_next_probe().await else { continue };
             let was_on_standby = probes_since_takeover > 0;
+            if !was_on_standby && !self.is_probed.load(SeqCst) {
+                self.wait_while_idle().await;
+            }
             probes_since_takeover = match self.side() {
                 Side::Standby => probes_since_takeover.saturating_add(1),
                 Side::Home => 0,
@@ -271,14 +301,28 @@ impl<H: Host> Slot<H> {
         }
     }
 
-    /// Waits for about one interval, and returns it. Returns `None` as soon as the interval
-    /// changes.
+    async fn wait_while_idle(&self) {
+        loop {
+            let until_ms = self.idle_until_ms.load(SeqCst);
+            let until = Duration::from_millis(until_ms);
+            if until <= self.host.uptime() {
+                return;
+            }
+            let mut timer = pin!(self.host.sleep_until(until));
+            let has_work = || self.idle_until_ms.load(SeqCst) < until_ms;
+            poll_fn(|cx| if has_work() { Poll::Ready(()) } else { timer.as_mut().poll(cx) }).await;
+        }
+    }
+
+    /// Waits for half an interval to a whole one, and returns the interval. Returns `None` as soon
+    /// as that changes.
     async fn wait_for_next_probe(&self) -> Option<Duration> {
         let interval_ms = self.interval_ms.load(SeqCst);
         let interval = Duration::from_millis(interval_ms.into());
         // Rounded to a multiple of the interval, so that one wake-up serves all clients.
-        let earliest_ms = (self.host.uptime() + interval / 2).as_millis() as u64;
-        let due = Duration::from_millis(earliest_ms.next_multiple_of(interval_ms.into()));
+        let now = self.host.uptime();
+        let next_multiple_ms = (now.as_millis() as u64 + 1).next_multiple_of(interval_ms.into());
+        let due = Duration::from_millis(next_multiple_ms).max(now + interval / 2);
         let mut timer = pin!(self.host.sleep_until(due));
         poll_fn(|cx| {
             if self.interval_ms.load(SeqCst) != interval_ms {
@@ -307,9 +351,8 @@ impl<H: Host> Slot<H> {
     }
 }
 
-/// Takes the client's lock.
-fn probe_interval_ms(client: &Shared) -> u32 {
-    let timeout_ms = u32::try_from(client.lock().session.timeout().as_millis()).unwrap_or(u32::MAX);
+fn probe_interval_ms(timeout: Duration) -> u32 {
+    let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     (timeout_ms / PROBES_PER_TIMEOUT).max(MIN_INTERVAL_MS)
 }
 

@@ -9,7 +9,8 @@ use super::shared::Shared;
 use crate::metrics::Metrics;
 
 /// A stall ends after at most two intervals: a quarter of the session timeout. Guards are confirmed
-/// eight times per timeout, and last for at least half of it.
+/// eight times per timeout, and last for at least half of it. For an idle client without guards, the
+/// quarter counts from about when its next heartbeat is due.
 pub(crate) const PROBES_PER_TIMEOUT: u32 = 8;
 
 /// Outside the client's lock, for which an idle standby must not wait.
