@@ -1,5 +1,6 @@
 //! Node, children and tree caches.
 
+mod bursts;
 mod disconnecting_reads;
 #[cfg(feature = "test-hooks")]
 mod edge_cases;
