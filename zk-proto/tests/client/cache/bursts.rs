@@ -4,9 +4,9 @@ use std::{cell::Cell, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use zk_proto::{
-    Op,
     code::OpCode,
     recipes::{CacheEvent, TreeCache},
+    request::Op,
 };
 use zk_testing::tokio::Cluster;
 
