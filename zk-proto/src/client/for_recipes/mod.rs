@@ -49,4 +49,4 @@ pub(crate) use refusals::UndeletedNode;
 pub(crate) use validity::Validity;
 pub(crate) use waiters::{Probe, UnansweredProbes, Waiter};
 pub(crate) use warnings::{Skip, SkipRate};
-pub(crate) use window_share::{Timing, WindowShare};
+pub(crate) use window_share::WindowShare;

@@ -8,9 +8,9 @@
 //!   window alone would not bound memory: it may have grown on small replies to other requests,
 //!   while this job's nodes have 1 MiB each.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
-use crate::{Instant, client::Client, session::for_recipes::RECENT_BYTES};
+use crate::{client::Client, session::for_recipes::RECENT_BYTES};
 
 /// The maximum number of distinct reads in a bundle.
 const MAX_READS_PER_BUNDLE: usize = 256;
@@ -69,22 +69,6 @@ impl WindowShare {
     /// Marks the job as inactive, and resets its ramp-up.
     pub(crate) fn release(&mut self) {
         *self = Self::default();
-    }
-}
-
-/// What a job needs to tell whether the server is late.
-pub(crate) struct Timing {
-    pub(crate) now: Instant,
-    pub(crate) shortest_round_trip: Duration,
-    /// The session timeout.
-    pub(crate) timeout: Duration,
-}
-
-impl Client {
-    pub(crate) fn timing(&self) -> Timing {
-        let state = self.session_ref.shared.lock();
-        let session = &state.session;
-        Timing { now: state.now(), shortest_round_trip: session.shortest_round_trip(), timeout: session.timeout() }
     }
 }
 

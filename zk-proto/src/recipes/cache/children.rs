@@ -75,8 +75,7 @@ use crate::{
 /// changes to the children, the cache returns to individual watches for as long as that lasts.
 ///
 /// A transaction sends each cache up to one event for each node that it changes, which [delays the
-/// server's other clients](super::TreeCache#what-it-costs). The cache pauses in a burst as a `TreeCache`
-/// does.
+/// server's other clients](super::TreeCache#what-it-costs).
 #[doc(alias = "PathChildrenCache", alias = "ChildrenWatch")]
 #[doc(alias = "watch_children")]
 #[must_use = "dropping it ends the watch on the children"]

@@ -47,13 +47,11 @@
 //   what to read next. It does no IO. Begin reading there.
 // * `engine` is the background task. It sends the reads, and receives the replies and watch events.
 //   It uses `periodic_check` to find changes whose events the server withheld because of an ACL,
-//   `list_watch` to choose the watches for a child list, `watches` to poll one-shot watches,
-//   `quarantine` to suspend reads that cause disconnects, and `burst_pause` to spare an overloaded
-//   server.
+//   `list_watch` to choose the watches for a child list, `watches` to poll one-shot watches, and
+//   `quarantine` to suspend reads that cause disconnects.
 // * `shared` is the state that the task shares with callers. Callers get a `view` of all nodes, or
 //   the changes as an `event_stream`. Recipes keep values parsed from a view in `decoded`.
 
-mod burst_pause;
 mod children;
 mod decoded;
 mod engine;

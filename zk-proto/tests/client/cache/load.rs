@@ -1,4 +1,6 @@
-//! How long loading caches delay other calls.
+//! How long caches take to load, and how long that delays other calls.
+
+use zk_testing::tokio::Cluster;
 
 use crate::{prelude::*, support::load::create_tree};
 
@@ -23,4 +25,21 @@ fn loading_caches_and_a_walk_delay_a_call_by_about_one_window() {
             assert_eq!(cache.synced().await.unwrap().len(), 501);
         }
     });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cache_keeps_its_window_full() {
+    let round_trip = Duration::from_millis(50);
+    let cluster = Cluster::new();
+    let client = cluster.connect().await.unwrap();
+    let children = (0..10_000).map(|number| Op::create(format!("/t/{number}"), b""));
+    client.multi().create("/t", b"").ops(children).await.unwrap();
+    cluster.delay_replies(round_trip);
+    let start = tokio::time::Instant::now();
+
+    let view = TreeCache::new(&client, "/t").unwrap().synced().await.unwrap();
+
+    assert_eq!(view.len(), 10_001);
+    // The cache has at most 512 reads in flight, and takes seven round trips to get there.
+    assert!(start.elapsed() < 29 * round_trip, "{:?}", start.elapsed());
 }

@@ -1,6 +1,5 @@
 //! Node, children and tree caches.
 
-mod bursts;
 mod disconnecting_reads;
 #[cfg(feature = "test-hooks")]
 mod edge_cases;
