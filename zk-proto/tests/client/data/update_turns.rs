@@ -36,7 +36,7 @@ async fn stored(client: &Client) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn concurrent_updates_cost_two_requests_each() {
+async fn concurrent_updates_cost_a_write_each_and_a_read_for_four() {
     for tasks in [10, 300] {
         let (cluster, client) = cluster_and_client().await;
         let requests = || cluster.requests().values().sum::<u64>();
@@ -44,9 +44,27 @@ async fn concurrent_updates_cost_two_requests_each() {
 
         join_all((0..tasks).map(async |_| add_one_below(&client, u32::MAX).await.unwrap())).await;
 
-        assert_eq!(requests() - requests_before, 2 * u64::from(tasks));
-        assert!(start.elapsed() < ROUND_TRIP * tasks * 5 / 2, "{:?}", start.elapsed());
+        assert_eq!(requests() - requests_before, u64::from(tasks + u32::div_ceil(tasks, 4)));
+        assert!(start.elapsed() < ROUND_TRIP * tasks * 3 / 2, "{:?}", start.elapsed());
         assert_eq!(stored(&client).await, tasks.to_string());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_that_skips_its_read_still_sees_the_write_of_another_client() {
+    for round_trips in 0..8 {
+        let (cluster, client) = cluster_and_client().await;
+        let other = connect(&cluster).await;
+        let reset = async {
+            tokio::time::sleep(ROUND_TRIP * round_trips + ROUND_TRIP / 2).await;
+            other.set_data("/n", b"100").await.unwrap().version
+        };
+
+        let (version, _) = tokio::join!(reset, join_all((0..10).map(|_| add_one_below(&client, u32::MAX))));
+
+        // The first write of the node and the reset are no updates.
+        let updates_before = version - 2;
+        assert_eq!(stored(&client).await, (110 - updates_before).to_string());
     }
 }
 
@@ -93,8 +111,8 @@ async fn unpolled_updates_block_no_other_and_finish_later() {
 
 #[tokio::test(start_paused = true)]
 async fn updates_still_finish_if_callers_time_out_under_overload() {
-    // The node takes one update in two round trips, so about 500 in the ten seconds.
-    for calls_per_second in [60, 200] {
+    // The node takes four updates in five round trips, so about 800 in the ten seconds.
+    for (calls_per_second, at_least) in [(60, 600), (200, 350)] {
         let (_cluster, client) = cluster_and_client().await;
         let calls = (0..10 * calls_per_second).map(async |call| {
             tokio::time::sleep(SECOND * call / calls_per_second).await;
@@ -103,6 +121,6 @@ async fn updates_still_finish_if_callers_time_out_under_overload() {
 
         let finished = join_all(calls).await.into_iter().filter(|is_finished| *is_finished).count();
 
-        assert!(finished > 250, "{finished} at {calls_per_second} a second");
+        assert!(finished >= at_least, "{finished} at {calls_per_second} a second");
     }
 }

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use super::{
     Change, Effect, Found, Update,
     send::{Attempt, CompareAndSet, Mutation},
-    turn::{Read, UpdateTurn},
+    turn::{Read, ReadOrigin, UpdateTurn},
     witness::{Witness, Witnessed},
 };
 use crate::{
@@ -96,7 +96,7 @@ impl Update {
         on_not_applied: Option<&(dyn Fn() + Sync)>,
         turn: &UpdateTurn,
     ) -> Result<Result<Attempt, E>, Error> {
-        let (last_user, mut read) = self.read_in_turn(retries, turn).await?;
+        let (origin, mut read) = self.read_in_turn(retries, turn).await?;
         let mut read_mode = ReadMode::Plain;
         let mutation = loop {
             let (found, is_open) = &read;
@@ -113,25 +113,24 @@ impl Update {
                 Ok(_) => return Err(ErrorKind::Declined.into()),
                 Err(error) => return Ok(Err(error)),
             }
-            turn.leave_read(last_user, read);
+            turn.leave_read(origin, read);
             turn.turn().pass();
             read = retries.retry_step(|| self.read_and_check_acl(read_mode)).await?.or_gave_up()?;
         };
-        self.write(retries, read.0.as_ref(), &mutation, on_not_applied, turn).await.map(Ok)
+        self.write(retries, read.0.as_ref(), &mutation, on_not_applied, (turn, origin)).await.map(Ok)
     }
 
-    /// Also returns the last update that may use this read.
     fn read_in_turn<'a>(
         &'a self,
         retries: &'a RetryLoop<'_>,
         turn: &'a UpdateTurn,
-    ) -> BoxFuture<'a, Result<(u64, Read), Error>> {
+    ) -> BoxFuture<'a, Result<(ReadOrigin, Read), Error>> {
         Box::pin(async move {
             turn.wait(&self.client, retries.time_left()).await;
             Ok(match turn.take_left_read() {
-                (last_user, Some(read)) => (last_user, read),
-                (last_user, None) => {
-                    (last_user, retries.retry_step(|| self.read_and_check_acl(ReadMode::Plain)).await?.or_gave_up()?)
+                (origin, Some(read)) => (origin, read),
+                (origin, None) => {
+                    (origin, retries.retry_step(|| self.read_and_check_acl(ReadMode::Plain)).await?.or_gave_up()?)
                 }
             })
         })
@@ -186,7 +185,7 @@ impl Update {
         found: Option<&'a Found>,
         mutation: &'a Mutation,
         on_not_applied: Option<&'a (dyn Fn() + Sync)>,
-        turn: &'a UpdateTurn,
+        (turn, origin): (&'a UpdateTurn, ReadOrigin),
     ) -> BoxFuture<'a, Result<Attempt, Error>> {
         Box::pin(async move {
             let before = match found {
@@ -215,8 +214,18 @@ impl Update {
             let send = |transmission| {
                 // Even if a resend fails, the first copy may have been applied.
                 let on_not_applied = on_not_applied.filter(|_| matches!(transmission, Transmission::First));
-                // Settling a lost write can take long, and the next update need not wait for that.
-                cas.send_and_check_marker(on_not_applied).inspect(|_| turn.turn().pass())
+                let origin = turn.origin_of_write(origin);
+                cas.send_and_check_marker(on_not_applied).inspect(move |attempt| {
+                    if let (Ok(Attempt::Applied(Some(stat))), Some(data), Some(found)) =
+                        (attempt, mutation.data(), found)
+                        && stat.czxid == found.stat.czxid
+                    {
+                        // No update sets a node that is too open.
+                        turn.leave_read(origin, (Some(Found { data: data.clone(), stat: *stat }), false));
+                    }
+                    // Settling a lost write can take long, and the next update need not wait for that.
+                    turn.turn().pass();
+                })
             };
             let check = || async {
                 match retries.retry_step(|| self.check_after_lost_reply(before, mutation.data())).await {

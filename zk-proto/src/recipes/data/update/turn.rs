@@ -1,7 +1,8 @@
 //! Lets one client's updates of a node take turns, so that they do not make each other retry.
 //!
-//! A turn ends when the update's write is answered. Sending the next read directly behind that write
-//! would be twice as fast, but leave other clients no round trip in which the node is unchanged.
+//! A turn ends when the update's write is answered. The reply shows the node, so the next update
+//! needs no read. But while this client writes in every round trip, no other client's write can
+//! succeed. So after a few writes, an update reads again.
 //!
 //! An update that writes nothing leaves its read to the next.
 
@@ -24,16 +25,28 @@ use crate::{
     record::Acl,
 };
 
+/// A client with a backlog then writes in four of five round trips, and leaves the fifth to others.
+const WRITES_PER_READ: u8 = 4;
+
 /// The node, and whether it is more open than the update's ACL.
 pub(super) type Read = (Option<Found>, bool);
+
+/// Says which updates may use a [`Read`].
+#[derive(Clone, Copy)]
+pub(super) struct ReadOrigin {
+    /// The last update that had begun when the request was sent.
+    last_user: u64,
+    /// How many writes this client has made since the actual read.
+    writes: u8,
+}
 
 /// The key is the ACL with which a [`Read`] compares the node's.
 type Shared = PerPath<Option<Arc<[Acl]>>, Updates>;
 
 struct Updates {
     turns: Turns,
-    /// A read after which nothing was written, and the last update that had begun before it.
-    left_read: Observable<Option<(u64, Read)>>,
+    /// The node as the previous update has read or written it.
+    left_read: Observable<Option<(ReadOrigin, Read)>>,
     /// Started by the first update that has to wait.
     skipping: OnceLock<BackgroundPoll<()>>,
 }
@@ -79,17 +92,24 @@ impl UpdateTurn {
         }
     }
 
-    /// Returns what the previous update has left, unless it was read before this one began. Also
-    /// returns the last update that may use the result, or a read that is sent now.
-    pub(super) fn take_left_read(&self) -> (u64, Option<Read>) {
+    /// Returns what the previous update has left, unless that may be older than this update. Also
+    /// returns the origin of the result, or of a read that is sent now.
+    pub(super) fn take_left_read(&self) -> (ReadOrigin, Option<Read>) {
         match self.shared.left_read.with(Option::take) {
-            Some((last_user, read)) if self.turn.number() <= last_user => (last_user, Some(read)),
-            Some(_) | None => (self.shared.turns.last_number(), None),
+            Some((origin, read)) if self.turn.number() <= origin.last_user && origin.writes < WRITES_PER_READ => {
+                (origin, Some(read))
+            }
+            Some(_) | None => (ReadOrigin { last_user: self.shared.turns.last_number(), writes: 0 }, None),
         }
     }
 
-    pub(super) fn leave_read(&self, last_user: u64, read: Read) {
-        self.shared.left_read.with(|left| *left = Some((last_user, read)));
+    /// Returns the origin of the reply to a write that is sent now.
+    pub(super) fn origin_of_write(&self, read: ReadOrigin) -> ReadOrigin {
+        ReadOrigin { last_user: self.shared.turns.last_number(), writes: read.writes + 1 }
+    }
+
+    pub(super) fn leave_read(&self, origin: ReadOrigin, read: Read) {
+        self.shared.left_read.with(|left| *left = Some((origin, read)));
     }
 
     pub(super) fn turn(&self) -> &Turn {
