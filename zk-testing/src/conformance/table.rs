@@ -212,12 +212,6 @@ define_scenarios! {
         a_removed_member_disappears_from_the_configuration,
         a_local_session_survives_a_move_and_its_client_follows_the_members,
     }
-    ceiling: Recipe needs [InMemoryServer] {
-        a_holder_learns_how_many_numbers_are_left,
-        a_lock_without_numbers_goes_by_the_order_of_creation,
-        a_writer_without_a_number_downgrades_before_the_waiters,
-        only_a_queue_with_its_own_names_works_without_numbers,
-    }
     barriers: Recipe {
         a_barrier_that_is_not_set_is_passed_at_once,
         all_waiters_pass_when_the_barrier_is_removed_and_not_before needs [FourLetterWords],

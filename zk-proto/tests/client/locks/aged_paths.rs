@@ -61,6 +61,88 @@ fn a_semaphore_keeps_to_its_maximum() {
 }
 
 #[test]
+fn a_holder_learns_how_many_numbers_are_left() {
+    run(async |env| {
+        create_with_numbers_left(&env, "/a", 1).await;
+        let lock = Lock::new(&env.client, "/a").unwrap();
+        let mut tokens = Vec::new();
+        for left in [1, 0, 0] {
+            let guard = lock.acquire().await.unwrap();
+            assert_eq!(guard.remaining_sequence(), left);
+            tokens.push(guard.fencing_token());
+            guard.release().await.unwrap();
+        }
+
+        // The numbers restart at zero, but the tokens still grow.
+        env.client.delete("/a").await.unwrap();
+        let guard = lock.acquire().await.unwrap();
+        assert_eq!(guard.remaining_sequence(), i32::MAX.unsigned_abs());
+        assert!(tokens.iter().all(|token| *token < guard.fencing_token()));
+    });
+}
+
+/// Sorting by number or by name would let a later waiter overtake an earlier one.
+#[test]
+fn waiters_with_equal_or_wrapped_numbers_acquire_in_the_order_of_creation() {
+    // A server that handles several creates at once can wrap around to `i32::MIN`.
+    const WRAPPED: &str = "/a/_c_3be498f4-e420-4aaa-bb40-031367eba665-lock--2147483648";
+    const WAITERS_BEFORE_WRAPPED: usize = 2;
+    run(async |env| {
+        create_with_numbers_left(&env, "/a", 1).await;
+        let lock = Lock::new(&env.client, "/a").unwrap();
+        let mut guard = lock.acquire().await.unwrap();
+        let mut waiters = Vec::new();
+        for (index, layout) in [LockLayout::Curator, LockLayout::Kazoo].into_iter().cycle().take(5).enumerate() {
+            if index == WAITERS_BEFORE_WRAPPED {
+                env.other_client.create(WRAPPED, b"").ephemeral().await.unwrap();
+            }
+            // Its own data gives it its own contender.
+            let lock = lock.clone().layout(layout).data(index.to_string());
+            waiters.push(env.spawn(async move { lock.acquire().await.unwrap() }));
+            env.sleep_ms(100).await;
+        }
+
+        for (index, waiter) in waiters.into_iter().enumerate() {
+            let token = guard.fencing_token();
+            guard.release().await.unwrap();
+            if index == WAITERS_BEFORE_WRAPPED {
+                env.sleep_ms(100).await;
+                assert!(!waiter.is_finished(), "a waiter has overtaken the wrapped number");
+                env.other_client.delete(WRAPPED).await.unwrap();
+            }
+            guard = waiter.await;
+            assert_eq!(guard.remaining_sequence(), 0);
+            assert!(guard.fencing_token() > token, "waiter {index} has acquired the lock out of order");
+        }
+    });
+}
+
+/// A downgrade replaces the writer's node with a reader's, normally of the same number. Here all
+/// nodes have `i32::MAX`, so the new node would sort last unless it takes a lower number.
+#[test]
+fn a_downgrade_admits_a_waiting_reader_and_no_waiting_writer() {
+    run(async |env| {
+        create_with_numbers_left(&env, "/a", 0).await;
+        let lock = RwLock::new(&env.client, "/a").unwrap();
+        let writer = lock.write().await.unwrap();
+        let readers_lock = lock.clone();
+        let reading = env.spawn(async move { readers_lock.read().await.unwrap() });
+        env.sleep_ms(100).await;
+        let writers_lock = lock.clone();
+        let writing = env.spawn(async move { writers_lock.write().await.unwrap() });
+        env.sleep_ms(100).await;
+        assert_eq!(env.children("/a").len(), 3);
+
+        let downgraded = writer.downgrade().await.unwrap();
+
+        reading.await.release().await.unwrap();
+        let writing = env.expect_blocked(writing).await;
+        downgraded.release().await.unwrap();
+        writing.await.release().await.unwrap();
+    });
+}
+
+#[test]
 fn a_second_node_with_a_fixed_prefix_is_refused() {
     run(async |env| {
         create_with_numbers_left(&env, "/a", 0).await;

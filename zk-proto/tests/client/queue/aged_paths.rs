@@ -203,6 +203,26 @@ fn an_id_queue_delivers_each_item_once() {
     }
 }
 
+#[test]
+fn a_second_put_collides_in_the_simple_layout_but_not_in_the_native_one() {
+    run(async |env| {
+        create_with_numbers_left(&env, "/q", 0).await;
+        let native = Queue::new(&env.client, "/q").unwrap();
+        let simple = native.clone().layout(QueueLayout::Simple);
+        simple.put(b"simple").await.unwrap();
+        native.put(b"native").await.unwrap();
+
+        let error = simple.put(b"refused").await.unwrap_err();
+        native.put(b"native").await.unwrap();
+
+        assert_eq!(*error.kind(), ErrorKind::Server(ErrorCode::NodeExists));
+        assert!(error.is_certainly_not_applied());
+        for (queue, data) in [(&simple, "simple"), (&native, "native"), (&native, "native")] {
+            assert_eq!(queue.take().await.unwrap().into_item().data(), data);
+        }
+    });
+}
+
 /// Returns a queue of the first client, with one item that has the number `i32::MAX - left`.
 async fn simple_queue_with_one_item(env: &TestEnv, left: i32) -> Queue {
     create_with_numbers_left(env, "/q", left).await;

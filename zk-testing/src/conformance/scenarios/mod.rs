@@ -60,8 +60,6 @@ mod ensembles {
 mod coordination {
     pub mod barriers;
     pub mod blocking_work;
-    // Sequence numbers that reach `i32::MAX`.
-    pub mod ceiling;
     pub mod elections;
     pub mod jobs;
     pub mod lock_costs;
