@@ -284,9 +284,6 @@ define_scenarios! {
         of_several_leases_each_holder_gets_the_first_that_is_free,
         whichever_reply_is_lost_a_lease_is_obtained,
     }
-    lock_costs: Recipe needs [InMemoryServer] {
-        a_released_lock_wakes_two_of_a_hundred_and_costs_no_more_than_with_a_few,
-    }
     groups: Recipe {
         members_see_others_join_change_and_leave,
     }

@@ -12,7 +12,7 @@
 //! Here, each reply and event takes one `ROUND_TRIP`. A hand-over thus takes one round trip for the
 //! event, and a second if B must read again.
 
-use std::{assert_matches, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
 use tokio::{
     task::JoinHandle,
@@ -21,6 +21,8 @@ use tokio::{
 use zk_proto::{
     Client, Error, ErrorKind,
     acl::Perms,
+    client::Builder,
+    code::OpCode,
     recipes::{Lock, LockGuard, LockStatus, Loss, revoke},
     record::Acl,
 };
@@ -99,6 +101,67 @@ async fn the_next_holder_reads_its_node_again_only_after_a_long_wait() {
         assert_eq!(round_trips, case.round_trips, "after {:?}", case.wait);
         assert_eq!(request_count(&cluster) - before, case.requests, "after {:?}", case.wait);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_wakes_two_waiters_and_costs_the_same_however_many_wait() {
+    let cluster = cluster_with_latency();
+    let mut clients = Vec::new();
+    for _ in 0..100 {
+        // Periodic checks would change the request counts.
+        let builder = Builder::new("cluster").unwrap().recheck_interval(None);
+        clients.push(cluster.connect_with(builder).await.unwrap());
+    }
+    clients[0].create("/lock", b"").await.unwrap();
+    let mut waiters = Vec::new();
+    for client in &clients {
+        waiters.push(Waiter::join_with(&cluster, client.clone()).await);
+    }
+    let nodes = Vec::from_iter(waiters.iter().map(|waiter| waiter.node.clone()));
+    let mut guard = waiters.remove(0).acquired().await.0;
+
+    for (index, next) in waiters.into_iter().enumerate() {
+        let queue = &nodes[index..];
+        assert_watches(&cluster, queue);
+        let before = cluster.requests();
+
+        guard.release().await.unwrap();
+        guard = next.acquired().await.0;
+        sleep(ROUND_TRIP * 5).await;
+
+        // A waiter behind the new holder lists the queue, and sets two watches. The new holder may
+        // read its node again.
+        let (expected_reads, expected_others) = if queue.len() > 2 {
+            (2..=3, BTreeMap::from([(OpCode::Delete, 1), (OpCode::GetChildren2, 1)]))
+        } else {
+            (0..=1, BTreeMap::from([(OpCode::Delete, 1)]))
+        };
+        let mut requests = requests_since(&cluster, &before);
+        let reads = requests.remove(&OpCode::GetData).unwrap_or(0);
+        assert!(expected_reads.contains(&reads), "hand-over {index}: {reads} reads");
+        assert_eq!(requests, expected_others, "hand-over {index}");
+    }
+}
+
+/// Asserts that the holder watches its own node, the first waiter that node and its own, and every
+/// other waiter the node two places ahead. `queue` has the paths of the holder and the waiters.
+#[track_caller]
+fn assert_watches(cluster: &Cluster, queue: &[String]) {
+    let mut expected = [&queue[..1], &queue[..2], &queue[..queue.len() - 2]].concat();
+    expected.sort_unstable();
+    let mut watched = Vec::from_iter(cluster.watches().into_iter().map(|watch| watch.path));
+    watched.sort_unstable();
+    assert_eq!(watched, expected);
+}
+
+/// Returns the number of new requests by operation, without heartbeats and syncs.
+fn requests_since(cluster: &Cluster, before: &BTreeMap<OpCode, u64>) -> BTreeMap<OpCode, u64> {
+    let mut requests = cluster.requests();
+    requests.retain(|op, count| {
+        *count -= before.get(op).copied().unwrap_or(0);
+        *count > 0 && !matches!(op, OpCode::Ping | OpCode::Sync)
+    });
+    requests
 }
 
 #[tokio::test(start_paused = true)]

@@ -62,7 +62,6 @@ mod coordination {
     pub mod blocking_work;
     pub mod elections;
     pub mod jobs;
-    pub mod lock_costs;
     pub mod locks;
     pub mod multi_locks;
     pub mod rw_locks;
