@@ -1,11 +1,11 @@
 //! The scenarios of the conformance suite that inject faults into the adapter's `Io`: names that
-//! resolve to several addresses, and reads of one byte. They are unit tests because that `Io` is
+//! resolve to several addresses, and reads of one byte. A unit test runs them, because that `Io` is
 //! private.
 
 use std::{future::Future, pin::Pin, thread};
 
 use zk_proto::client::drive;
-use zk_testing::conformance::{Adapter, AdapterWithIo, FaultyIo, IoFault};
+use zk_testing::conformance::{Adapter, AdapterWithIo, FaultyIo, IoFault, Suite};
 
 use crate::{Blocking, Driver, Runtime, Wait, client_thread::ClientThread};
 
@@ -33,4 +33,7 @@ impl AdapterWithIo for OnThreads {
     }
 }
 
-zk_testing::conformance_through_io!(OnThreads);
+#[test]
+fn the_scenarios_with_io_faults_pass() {
+    Suite::assert_io_scenarios_pass(|| OnThreads);
+}

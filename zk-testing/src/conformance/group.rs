@@ -1,7 +1,4 @@
 //! The types and the macro behind the scenario table in `table.rs`.
-//!
-//! The table is needed in two forms: as the constant `GROUPS`, to select scenarios at run time, and
-//! as the macro `conformance_groups!`, to generate a `#[test]` for each in an adapter's crate.
 
 use std::{future::Future, pin::Pin};
 
@@ -36,16 +33,15 @@ pub(super) struct Group {
     pub(super) scenarios: &'static [Scenario],
 }
 
-/// Defines `GROUPS` and the macro `conformance_groups!` from entries of this form:
+/// Defines `GROUPS` from entries of this form:
 ///
 /// ```text
 /// group_name: Layer needs [NeedOfAllScenarios] { scenario_name needs [FurtherNeed], }
 /// ```
 ///
-/// Each `needs` list is optional. The first token, `$d`, must be a literal `$`: the generated macro
-/// needs it to declare its own variables.
+/// Each `needs` list is optional.
 macro_rules! define_scenarios {
-    ($d:tt $(
+    ($(
         $group:ident: $layer:ident $(needs [$($group_need:ident),+])? {
             $($name:ident $(needs [$($need:ident),+])?,)+
         }
@@ -60,24 +56,6 @@ macro_rules! define_scenarios {
                 run: |context| Box::pin(super::scenarios::$group::$name(context)),
             }),+],
         }),+];
-
-        /// `conformance_groups!([callback] [arguments])` expands to this for each group:
-        ///
-        /// ```text
-        /// callback! { [arguments] group_name [Layer Need…] { scenario_name [Need…] … } }
-        /// ```
-        #[doc(hidden)]
-        #[macro_export]
-        macro_rules! conformance_groups {
-            // With `$d` read as `$`, this is `([$($callback:tt)+] $arguments:tt)`.
-            ([$d($d callback:tt)+] $d arguments:tt) => {$(
-                $d($d callback)+! {
-                    $d arguments
-                    $group [$layer $($($group_need)+)?]
-                    { $($name [$($($need)+)?])+ }
-                }
-            )+};
-        }
     };
 }
 

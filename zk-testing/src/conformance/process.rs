@@ -2,8 +2,8 @@
 //! apart from those of other tests.
 //!
 //! The child process is the test binary itself, with an environment variable that names its task.
-//! Under the standard test harness, an otherwise ignored test runs that task. The child reports
-//! events as lines on stdout. It exits when its stdin closes, so it never outlives its parent.
+//! The child reports events as lines on stdout. It exits when its stdin closes, so it never
+//! outlives its parent.
 
 use std::{
     env,
@@ -30,10 +30,6 @@ use super::{
 /// `<task> <connect string> <session timeout in ms>`. Only the task `hold` uses the timeout.
 const TASK_VARIABLE: &str = "ZK_TESTING_PROCESS";
 
-/// The name of the ignored test that runs the child's task, if
-/// [`conformance!`](crate::conformance!) is called at the root of a test binary.
-const CHILD_TEST: &str = "a_process_of_its_own";
-
 /// How long the parent waits for an expected line from the child.
 const LINE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -59,7 +55,6 @@ impl Process {
 
     fn start(task: &str) -> Self {
         let mut child = Command::new(env::current_exe().unwrap())
-            .args(["--ignored", "--exact", "--nocapture", "--test-threads=1", CHILD_TEST])
             .env(TASK_VARIABLE, task)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -125,8 +120,7 @@ pub(super) fn is_child_process() -> bool {
 }
 
 /// Runs the task that the environment names, if this process was started as a child.
-#[doc(hidden)]
-pub fn main(adapter: impl Adapter) {
+pub(super) fn main(adapter: impl Adapter) {
     let Ok(task) = env::var(TASK_VARIABLE) else { return };
     let [name, servers, timeout_ms] = task.split(' ').collect::<Vec<_>>()[..] else { panic!("no such task: {task}") };
     let timeout = Duration::from_millis(timeout_ms.parse().unwrap());
@@ -164,8 +158,6 @@ async fn hold_a_session(context: &TestContext, servers: &str, timeout: Duration)
 
 async fn print_states(client: &Client) {
     let mut states = client.states();
-    // The test harness has printed `test <name> ... ` without a newline.
-    println!();
     while let Some(state) = states.next().await {
         match state {
             State::Connecting => println!("connecting"),
@@ -202,8 +194,6 @@ impl ResourceCounts {
 
 /// The child's side of `Process::create_and_drop_clients`. Panics if a client leaks a resource.
 async fn create_and_drop_clients(context: &TestContext, servers: &str) {
-    // The test harness has printed `test <name> ... ` without a newline.
-    println!();
     // A runtime may have sockets of its own, as tokio has for signals.
     let runtime_sockets = ResourceCounts::now(context).sockets;
     // The first client creates the permanent resources: the threads of the runtime and the timer

@@ -188,6 +188,24 @@ impl<A: AdapterWithIo> Suite<A> {
     pub fn through_io(self) -> Self {
         self.with_settings([Setting::MemoryByIo, Setting::MemoryByIoOfSingleBytes], context::run_through_io)
     }
+
+    /// Runs all the scenarios that [`through_io`](Self::through_io) adds, and no others. Call it
+    /// from a `#[test]` if the adapter's `Io` is private, so that a test binary cannot use it.
+    /// Ignores the arguments of the process.
+    ///
+    /// # Panics
+    ///
+    /// If a scenario fails.
+    pub fn assert_io_scenarios_pass(adapter: fn() -> A) {
+        let suite = Self { adapter, settings: Vec::new(), is_reference: false }.through_io();
+        let is_explicit_selection = true;
+        let times = ScenarioTimes::default();
+        let (trials, _) = suite.collect_trials(is_explicit_selection, &times);
+        let arguments = Arguments { test_threads: default_thread_count(), ..Arguments::default() };
+        let conclusion = libtest_mimic::run(&arguments, trials);
+        times.print();
+        assert!(!conclusion.has_failed(), "{} scenarios failed", conclusion.num_failed);
+    }
 }
 
 /// Returns the scenarios that get a test in this setting.
@@ -305,37 +323,11 @@ impl ScenarioTimes {
     }
 }
 
-// The rest of this file serves the `conformance!` macros, which run the same scenarios under the
-// standard test harness.
-
-/// Runs a scenario, for the macros that make tests.
+/// Returns `group::name` for each scenario, for the test that the table is complete.
 #[doc(hidden)]
-pub fn run<A: Adapter>(adapter: fn() -> A, setting: Setting, group: &str, name: &str) {
-    run_by_name(adapter, context::run, setting, group, name);
-}
-
-/// Runs a scenario, for an adapter with an `Io`.
-#[doc(hidden)]
-pub fn run_through_io<A: AdapterWithIo>(adapter: fn() -> A, setting: Setting, group: &str, name: &str) {
-    run_by_name(adapter, context::run_through_io, setting, group, name);
-}
-
-fn run_by_name<A: Adapter>(adapter: fn() -> A, runner: ScenarioRunner<A>, setting: Setting, group: &str, name: &str) {
-    let (group, scenario) = scenarios(setting)
-        .find(|(candidate, scenario)| candidate.name == group && scenario.name == name)
-        .unwrap_or_else(|| panic!("the setting {setting:?} has no scenario {group}::{name}"));
-    match unsupported_reason(setting, group, scenario) {
-        // Under the standard harness, a running test cannot mark itself as ignored, so it passes.
-        Some(reason) => println!("ignored, {reason}"),
-        None => runner(adapter(), setting, scenario.run),
-    }
-}
-
-/// Returns the names of the scenarios that run in a setting, for a test that compares them with
-/// those of the macros.
-#[doc(hidden)]
-pub fn selected(setting: Setting) -> BTreeSet<String> {
-    let supported =
-        scenarios(setting).filter(|(group, scenario)| unsupported_reason(setting, group, scenario).is_none());
-    supported.map(|(group, scenario)| format!("{}::{}", group.name, scenario.name)).collect()
+pub fn scenario_names() -> BTreeSet<String> {
+    let names = |group: &'static Group| {
+        group.scenarios.iter().map(move |scenario| format!("{}::{}", group.name, scenario.name))
+    };
+    GROUPS.iter().flat_map(names).collect()
 }

@@ -10,8 +10,6 @@ use super::{
 };
 
 define_scenarios! {
-    // This macro defines `conformance_groups!`, which needs a literal `$` for its own variables.
-    $
     create: Core {
         an_ephemeral_node_belongs_to_the_session,
         sequential_nodes_are_numbered_by_their_parent,
