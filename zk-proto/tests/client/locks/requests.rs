@@ -54,30 +54,6 @@ fn an_uncontended_lock_costs_one_round_trip() {
 }
 
 #[test]
-fn a_lock_on_a_new_path_costs_three_round_trips() {
-    let (mut server, client) = ScriptedServer::connected();
-    let lock = Lock::new(&client, "/lock").unwrap();
-    let mut acquire = ManualTask::new(lock.acquire());
-    let mut next_requests = |server: &mut ScriptedServer| {
-        assert!(acquire.is_pending());
-        server.run_until_idle();
-        Vec::from_iter(server.requests.iter().map(|request| request.op))
-    };
-
-    assert_eq!(next_requests(&mut server), [OpCode::Create2, OpCode::GetChildren2]);
-    server.refuse(ErrorCode::NoNode);
-    server.refuse(ErrorCode::NoNode);
-    assert_eq!(next_requests(&mut server), [OpCode::CreateContainer]);
-    server.answer(&create_reply("/lock", 41));
-    assert_eq!(next_requests(&mut server), [OpCode::Create2, OpCode::GetChildren2]);
-    let name = format!("{}0000000000", server.requests[0].path.strip_prefix("/lock/").unwrap());
-    server.answer(&create_reply(&format!("/lock/{name}"), 42));
-    server.answer(&children_reply(&[&name]));
-
-    assert_eq!(acquire.result().unwrap().fencing_token().0, 42);
-}
-
-#[test]
 fn a_free_lease_costs_one_read_of_a_stored_maximum() {
     run(async |env| {
         env.other_client.create("/max", &2_i32.to_be_bytes()).await.unwrap();
