@@ -216,12 +216,14 @@ impl Update {
                 let on_not_applied = on_not_applied.filter(|_| matches!(transmission, Transmission::First));
                 let origin = turn.origin_of_write(origin);
                 cas.send_and_check_marker(on_not_applied).inspect(move |attempt| {
-                    if let (Ok(Attempt::Applied(Some(stat))), Some(data), Some(found)) =
-                        (attempt, mutation.data(), found)
-                        && stat.czxid == found.stat.czxid
-                    {
-                        // No update sets a node that is too open.
-                        turn.leave_read(origin, (Some(Found { data: data.clone(), stat: *stat }), false));
+                    match (attempt, mutation.data(), found) {
+                        (Ok(Attempt::Applied(Some(stat))), Some(data), Some(found))
+                            if stat.czxid == found.stat.czxid =>
+                        {
+                            turn.leave_written(origin, Found { data: data.clone(), stat: *stat });
+                        }
+                        (Ok(Attempt::Conflict), ..) => turn.note_conflict(),
+                        _ => {}
                     }
                     // Settling a lost write can take long, and the next update need not wait for that.
                     turn.turn().pass();

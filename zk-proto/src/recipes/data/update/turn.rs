@@ -2,11 +2,14 @@
 //!
 //! A turn ends when the update's write is answered. The reply shows the node, so the next update
 //! needs no read. But while this client writes in every round trip, no other client's write can
-//! succeed. So after a few writes, an update reads again.
+//! succeed. So after a few writes, an update reads again. After a conflict, the next updates all do.
 //!
 //! An update that writes nothing leaves its read to the next.
 
-use core::time::Duration;
+use core::{
+    sync::atomic::{AtomicU8, Ordering::Relaxed},
+    time::Duration,
+};
 use std::sync::{Arc, OnceLock};
 
 use super::{Found, Update};
@@ -28,6 +31,9 @@ use crate::{
 /// A client with a backlog then writes in four of five round trips, and leaves the fifth to others.
 const WRITES_PER_READ: u8 = 4;
 
+/// A read leaves another client every second round trip. This many last longer than its first back-offs.
+const READS_AFTER_CONFLICT: u8 = 16;
+
 /// The node, and whether it is more open than the update's ACL.
 pub(super) type Read = (Option<Found>, bool);
 
@@ -47,13 +53,20 @@ struct Updates {
     turns: Turns,
     /// The node as the previous update has read or written it.
     left_read: Observable<Option<(ReadOrigin, Read)>>,
+    /// How many of the next updates read because of a conflict.
+    forced_reads: AtomicU8,
     /// Started by the first update that has to wait.
     skipping: OnceLock<BackgroundPoll<()>>,
 }
 
 impl Default for Updates {
     fn default() -> Self {
-        Self { turns: Turns::default(), left_read: Observable::new(None), skipping: OnceLock::new() }
+        Self {
+            turns: Turns::default(),
+            left_read: Observable::new(None),
+            forced_reads: AtomicU8::new(0),
+            skipping: OnceLock::new(),
+        }
     }
 }
 
@@ -96,9 +109,7 @@ impl UpdateTurn {
     /// returns the origin of the result, or of a read that is sent now.
     pub(super) fn take_left_read(&self) -> (ReadOrigin, Option<Read>) {
         match self.shared.left_read.with(Option::take) {
-            Some((origin, read)) if self.turn.number() <= origin.last_user && origin.writes < WRITES_PER_READ => {
-                (origin, Some(read))
-            }
+            Some((origin, read)) if self.turn.number() <= origin.last_user => (origin, Some(read)),
             Some(_) | None => (ReadOrigin { last_user: self.shared.turns.last_number(), writes: 0 }, None),
         }
     }
@@ -110,6 +121,19 @@ impl UpdateTurn {
 
     pub(super) fn leave_read(&self, origin: ReadOrigin, read: Read) {
         self.shared.left_read.with(|left| *left = Some((origin, read)));
+    }
+
+    /// Leaves the node as this update has written it, unless the next one has to read.
+    pub(super) fn leave_written(&self, origin: ReadOrigin, written: Found) {
+        let is_forced = self.shared.forced_reads.try_update(Relaxed, Relaxed, |reads| reads.checked_sub(1)).is_ok();
+        if origin.writes < WRITES_PER_READ && !is_forced {
+            // No update sets a node that is too open.
+            self.leave_read(origin, (Some(written), false));
+        }
+    }
+
+    pub(super) fn note_conflict(&self) {
+        self.shared.forced_reads.store(READS_AFTER_CONFLICT, Relaxed);
     }
 
     pub(super) fn turn(&self) -> &Turn {
