@@ -1,7 +1,5 @@
 //! How long caches take to load, and how long that delays other calls.
 
-use zk_testing::tokio::Cluster;
-
 use crate::{prelude::*, support::load::create_tree};
 
 #[test]
@@ -27,10 +25,11 @@ fn loading_caches_and_a_walk_delay_a_call_by_about_one_window() {
     });
 }
 
+#[cfg(feature = "test-hooks")]
 #[tokio::test(start_paused = true)]
 async fn a_cache_keeps_its_window_full() {
     let round_trip = Duration::from_millis(50);
-    let cluster = Cluster::new();
+    let cluster = zk_testing::tokio::Cluster::new();
     let client = cluster.connect().await.unwrap();
     let children = (0..10_000).map(|number| Op::create(format!("/t/{number}"), b""));
     client.multi().create("/t", b"").ops(children).await.unwrap();

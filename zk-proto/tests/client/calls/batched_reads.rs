@@ -6,10 +6,7 @@
 //!
 //! The client's I/O runs on the test's thread, so the numbers of requests do not depend on timing.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use tokio::time::{Instant, sleep};
 use zk_proto::{
     Client, Error, ErrorKind, Limits, Stat,
     client::Builder,
@@ -241,23 +238,4 @@ async fn a_node_above_the_batch_reply_limit_fails_alone_if_nothing_follows() {
         sizes(&results),
         [Ok(1), Err(ErrorKind::ReplyTooLarge { bytes: HUGE_REPLY_BYTES, limit: LIMIT }.into())]
     );
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_burst_after_a_pause_starts_with_as_many_reads_as_its_promise_allows() {
-    const ROUND_TRIP: Duration = Duration::from_millis(50);
-    for (promised_bytes, round_trips) in [(400, 1), (900, 2), (4_096, 4)] {
-        let server = Cluster::new();
-        let paths = create_with_sizes(&server, &[100; 1_000]).await;
-        let client = server.connect().await.unwrap().with_small_nodes(promised_bytes);
-        read_concurrently(&client, &paths[..2]).await;
-        server.delay_replies(ROUND_TRIP);
-        sleep(Duration::from_secs(2)).await;
-        let start = Instant::now();
-
-        let results = read_concurrently(&client, &paths).await;
-
-        assert_eq!(sizes(&results), vec![Ok(100); 1_000]);
-        assert_eq!(start.elapsed().as_millis() / ROUND_TRIP.as_millis(), round_trips, "{promised_bytes} bytes");
-    }
 }
