@@ -147,6 +147,7 @@ async fn what_is_won_but_not_returned_goes_to_a_rival() {
     );
     assert_eq!(count(&server, "/jobs/taken"), 3);
     assert_eq!(in_time(acquire).await.unwrap().status(), LockStatus::Held);
+    assert_eq!(count(&server, "/queue-turn"), 0, "the consumer waits without its turn");
     Queue::new(&rival, "/queue").unwrap().put(b"item").await.unwrap();
     drop(in_time(consumer).await.unwrap().unwrap());
 }

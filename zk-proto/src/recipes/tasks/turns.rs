@@ -1,4 +1,4 @@
-//! Lets the calls of one client take turns, in order of arrival.
+//! Lets the calls of one client take turns, by default in order of arrival.
 //!
 //! Turns only save requests: the server still decides between the calls. So it is always safe to
 //! pass a turn on early.
