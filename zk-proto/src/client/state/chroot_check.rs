@@ -5,7 +5,12 @@
 //! its requests. Replies come in order, so the result is known when a request gets `NoNode`.
 //! Pipelined requests share one check.
 
-use super::{ClientState, deferred_wakes::DeferredWakes, requests::Submission, shared::RefKind};
+use super::{
+    ClientState,
+    deferred_wakes::DeferredWakes,
+    requests::{RequestOptions, Submission},
+    shared::RefKind,
+};
 use crate::{
     Chroot,
     code::{ErrorCode, OpCode},
@@ -106,12 +111,12 @@ impl ClientState {
 
     fn submit_chroot_check(&mut self, submitter: RefKind, wakes: &mut DeferredWakes) -> Result<(), SubmitErrorKind> {
         let root = self.session.config().root.clone();
-        let options = SubmitOptions { root: Some(root), resend: true, ..SubmitOptions::default() };
-        self.session.set_may_overfill(true);
+        let public = SubmitOptions { root: Some(root), resend: true, overfill: true, ..SubmitOptions::default() };
+        let options = RequestOptions { public, ..RequestOptions::default() };
         // Another client may have just created the chroot, through a server that is ahead of this one.
-        let sync = self.submit(submitter, &Sync::new("/"), Submission::Plain, None, options.clone(), wakes)?;
+        let sync = self.submit(submitter, &Sync::new("/"), Submission::Plain, options.clone(), wakes)?;
         self.detach_request(sync, wakes);
-        let check = self.submit(submitter, &Exists::new("/"), Submission::Plain, None, options, wakes)?;
+        let check = self.submit(submitter, &Exists::new("/"), Submission::Plain, options, wakes)?;
         self.requests.set_chroot_role(check, ChrootRole::Check);
         self.detach_request(check, wakes);
         if let ChrootCheck::Unfound { is_queued, .. } = &mut self.chroot_check {

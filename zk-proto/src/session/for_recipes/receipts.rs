@@ -31,10 +31,7 @@ use crate::{
         Session,
         ephemerals::created_paths,
         link::phase::Phase,
-        requests::{
-            entry::{Internal, WriteKind},
-            window::MAX_RECEIPTS_IN_FLIGHT,
-        },
+        requests::{entry::Internal, window::MAX_RECEIPTS_IN_FLIGHT},
     },
 };
 
@@ -54,7 +51,7 @@ impl<T, W: Clone> Session<T, W> {
         self.ephemerals.are_many()
     }
 
-    /// Handles the reply to a write of the kind [`WriteKind::WithReceipt`]. Call it only if the
+    /// Handles the reply to a write of the kind `WriteKind::WithReceipt`. Call it only if the
     /// recipe still waits for the reply. A recipe that has stopped waiting never sees the reply,
     /// and may need the receipt to learn the outcome.
     #[cold]
@@ -84,9 +81,5 @@ impl<T, W: Clone> Session<T, W> {
             out.text(path);
             out.int(ANY_VERSION);
         });
-        // If a disconnect fails a write of the default kind, `Program`, the program's later writes
-        // fail too, to keep them in order. This delete must not have that effect.
-        self.set_write_kind_of_last(WriteKind::Recipe);
-        self.prioritize_last();
     }
 }

@@ -34,25 +34,15 @@ struct Queues {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Limit {
     request: RequestId,
-    /// The limit expires no earlier than this long after `Queues::last_reply`. It is zero, unless
-    /// `exclude_queue_time` has set it to the request's timeout.
+    /// The limit expires no earlier than this long after `Queues::last_reply`. It is the timeout of a
+    /// [pipelined](crate::session::SubmitOptions::pipelined) request, and zero otherwise.
     after_reply: Duration,
 }
 
 impl Deadlines {
-    pub(in crate::session) fn add(&mut self, request: RequestId, timeout: Duration) {
-        self.0.get_or_insert_default().unstarted.push((Limit { request, after_reply: Duration::ZERO }, timeout));
-    }
-
-    /// Makes the limit that was just added restart whenever another request with a limit is
-    /// answered. So `request` does not time out merely because it waits in a long queue.
-    #[cfg(feature = "client")]
-    pub(super) fn exclude_queue_time(&mut self, request: RequestId) {
-        let Some(queues) = &mut self.0 else { return };
-        let Some((limit, timeout)) = queues.unstarted.last_mut() else { return };
-        if limit.request == request {
-            limit.after_reply = *timeout;
-        }
+    pub(super) fn add(&mut self, request: RequestId, timeout: Duration, is_pipelined: bool) {
+        let after_reply = if is_pipelined { timeout } else { Duration::ZERO };
+        self.0.get_or_insert_default().unstarted.push((Limit { request, after_reply }, timeout));
     }
 
     pub(super) fn note_reply(&mut self, now: Instant) {
@@ -82,7 +72,7 @@ impl Deadlines {
             let queues = self.0.as_mut()?;
             let Reverse((_, limit)) = queues.running.pop()?;
             match queues.last_reply.map(|reply| reply + limit.after_reply) {
-                // A recent reply has restarted the limit: see `exclude_queue_time`.
+                // A recent reply has restarted the limit of a pipelined request.
                 Some(extended) if extended > now => queues.running.push(Reverse((extended, limit))),
                 Some(_) | None => return Some(limit.request),
             }

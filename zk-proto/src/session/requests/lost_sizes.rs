@@ -57,18 +57,12 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns whether to refuse the request that is being submitted.
+    /// Returns whether to refuse an independent write of this size.
     #[inline(always)]
     pub(super) fn is_size_lost_repeatedly(&self, frame_bytes: usize) -> bool {
         self.lost_sizes.as_ref().is_some_and(|lost| {
             let is_as_large = lost.sizes.get(MAX_DISCONNECTS - 1).is_some_and(|size| frame_bytes >= *size as usize);
-            self.is_from_recipe && is_as_large && self.now < lost.latest_loss + self.timeout()
+            is_as_large && self.now < lost.latest_loss + self.timeout()
         })
-    }
-
-    /// Sets whether the next request comes from a recipe.
-    #[cfg(feature = "client")]
-    pub(crate) fn set_from_recipe(&mut self, is_from_recipe: bool) {
-        self.is_from_recipe = is_from_recipe;
     }
 }

@@ -1,6 +1,7 @@
 //! Requests beyond the limits of the send queue.
 //!
-//! A bare session refuses such requests. A client queues its awaited calls anyway: see
+//! The session refuses such requests, unless they may
+//! [overfill](crate::session::SubmitOptions::overfill) the queue. A client's awaited calls do: see
 //! `docs/decisions/0022-awaited-calls-never-wait-for-room.md`.
 
 use alloc::boxed::Box;
@@ -13,7 +14,7 @@ use crate::{session::Session, wire::PayloadCopies};
 /// The newest requests, which have all found the send queue full.
 #[derive(Debug)]
 pub(super) struct Overflow {
-    #[cfg_attr(not(feature = "client"), expect(dead_code, reason = "only a client overfills the queue"))]
+    #[cfg_attr(not(feature = "client"), expect(dead_code, reason = "only a closing client reads it"))]
     first: RequestId,
     /// Keeps their payloads out of the queue's buffer, which is copied as it grows.
     pub(super) copies: PayloadCopies,
@@ -39,12 +40,6 @@ impl<T, W: Clone> Session<T, W> {
 
 #[cfg(feature = "client")]
 impl<T, W: Clone> Session<T, W> {
-    /// Sets whether the send queue accepts requests although it is full. Awaited calls need that,
-    /// and so does a lock's guard, to check its own node.
-    pub(crate) fn set_may_overfill(&mut self, may_overfill: bool) {
-        self.may_overfill = may_overfill;
-    }
-
     /// Estimates `requests_beyond_limits` in constant time, as if all requests had the same size.
     pub(crate) fn estimate_requests_beyond_limits(&self) -> usize {
         let limits = &self.config.limits;

@@ -22,8 +22,9 @@
 //!
 //! A write can cause disconnects too, but the session does not resend it. The write fails, and a
 //! recipe may retry it as a new request. So the recipe counts the losses, and marks each retry
-//! with its count ([`Session::mark_last_request_as_retry`]). For a marked write, `LostRepeatedly`
-//! is not final: it tells the recipe to count another loss. If a write is always lost:
+//! with its count ([`earlier_losses`](crate::session::SubmitOptions::earlier_losses)). For a marked
+//! write, `LostRepeatedly` is not final: it tells the recipe to count another loss. If a write is
+//! always lost:
 //!
 //! | attempt | marked with | sent | fails with | the recipe then |
 //! |---|---|---|---|---|
@@ -219,18 +220,6 @@ impl<T> SendQueue<T> {
         // Skip prioritized requests: they have jumped to the front, and are never resends.
         let oldest = self.iter().filter(|entry| !entry.is_prioritized);
         oldest.take(MAX_POSSIBLE_CAUSES).any(|entry| entry.losses >= READ_LOSSES_TO_FAIL)
-    }
-}
-
-impl<T, W: Clone> Session<T, W> {
-    /// Marks the most recently submitted write as the retry of a write that was lost `losses`
-    /// times. See "Retried writes" in the module's documentation.
-    #[cfg(feature = "client")]
-    #[cold]
-    pub(crate) fn mark_last_request_as_retry(&mut self, losses: u8) {
-        if let Some(entry) = self.send_queue.get_mut(RequestId(self.last_request_id)) {
-            entry.losses = losses;
-        }
     }
 }
 

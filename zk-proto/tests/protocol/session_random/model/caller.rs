@@ -58,7 +58,7 @@ impl RandomRun {
         // A pinned request fails instead of being sent in a later session.
         let is_pinned = self.session.id().is_some() && self.rng.once_in(8);
         let pin = if is_pinned { self.session.id() } else { None };
-        SubmitOptions { root, timeout, pin, resend: is_read && self.rng.once_in(3) }
+        SubmitOptions { root, timeout, pin, resend: is_read && self.rng.once_in(3), ..SubmitOptions::default() }
     }
 
     /// Submits a request. If `read` gives its kind and path, the ledger checks the state in the
