@@ -32,7 +32,7 @@ impl Inspection {
             session: session.id(),
             state: session.state().clone(),
             valid_until: session.valid_until(),
-            has_guards: session.guard_count() > 0,
+            has_guards: session.relies_on_proofs(),
             last_zxid: session.last_zxid(),
             steps: session.steps(),
             backlog: session.backlog_len(),

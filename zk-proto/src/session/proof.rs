@@ -42,8 +42,8 @@ const DRIFT_DIVISOR: u64 = 24;
 pub(super) struct Proof {
     /// Whether the session is on an ensemble of ZooKeeper servers, and the program wants proofs.
     is_needed: bool,
-    /// The number of guards that rely on proofs.
-    guards: u32,
+    /// Whether a guard relies on proofs.
+    has_guards: bool,
     /// When the latest committed request was sent.
     committed: Option<Instant>,
     request: Request,
@@ -110,14 +110,14 @@ impl Proof {
         self.request = Request::None;
     }
 
-    /// Forgets the session. Its guards remain counted until their tasks end.
+    /// Forgets the session. Its guards remain until the program gives them up.
     pub(super) fn handle_end(&mut self) {
-        *self = Self { guards: self.guards, ..Self::default() };
+        *self = Self { has_guards: self.has_guards, ..Self::default() };
     }
 
     #[inline]
     fn is_relied_on(&self) -> bool {
-        self.is_needed && self.guards > 0
+        self.is_needed && self.has_guards
     }
 
     fn committed_at(&self) -> Instant {
@@ -156,37 +156,42 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    #[cfg(feature = "client")]
-    pub(crate) fn guard_count(&self) -> u32 {
-        self.liveness.proof.guards
+    /// Handles a new link. A session that resumes from a ticket may have guards before its first
+    /// reply, and its handshake is no proof.
+    pub(super) fn resume_proofs(&mut self) {
+        self.liveness.proof.is_needed |= is_from_ensemble(self.last_zxid) && self.can_prove();
     }
 
     /// Handles the first reply from an ensemble. Returns whether guards need proofs from now on.
     fn begin_proofs(&mut self) -> bool {
-        if !self.config.quorum_proofs || !self.liveness.has_zookeeper_leader() {
+        if !self.can_prove() {
             return false;
         }
         // A standalone server has grown into an ensemble. Until now, it alone decided on expiry.
-        if self.liveness.proof.guards > 0 {
+        if self.liveness.proof.has_guards {
             self.liveness.proof.committed = self.liveness.confirmed();
         }
         self.liveness.proof.is_needed = true;
         true
     }
-}
 
-#[cfg(feature = "recipes")]
-impl<T, W: Clone> Session<T, W> {
-    pub(crate) fn add_guard(&mut self) {
-        self.liveness.proof.guards += 1;
+    fn can_prove(&self) -> bool {
+        self.config.quorum_proofs && self.liveness.has_zookeeper_leader()
     }
 
-    pub(crate) fn remove_guard(&mut self) {
-        self.liveness.proof.guards -= 1;
+    pub(crate) fn set_relies_on_proofs(&mut self, has_guards: bool) {
+        self.liveness.proof.has_guards = has_guards;
     }
 
-    /// Sends a proof ahead of all queued requests, if a guard would need one at `now`.
-    pub(crate) fn renew_proof(&mut self, now: Instant) {
+    #[cfg(feature = "client")]
+    pub(crate) fn relies_on_proofs(&self) -> bool {
+        self.liveness.proof.has_guards
+    }
+
+    /// Sends a [proof](crate::Config::quorum_proofs) ahead of all queued requests, if a
+    /// [holder](Self::set_holding) would need one at `now`. A waiter saves a round trip if it calls
+    /// this before it lists the lock's nodes.
+    pub fn renew_proof(&mut self, now: Instant) {
         let proof = &self.liveness.proof;
         let is_due = proof.is_needed && proof.renewal_at(self.liveness.timeout_nanos()) <= now;
         if is_due && self.liveness.has_zookeeper_leader() {
@@ -194,8 +199,9 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
-    /// Returns whether a guard may begin at `now`, with enough time left to renew its proof.
-    pub(crate) fn has_proof(&self, now: Instant) -> bool {
+    /// Returns whether the session needs no [proof](crate::Config::quorum_proofs), or has one that
+    /// leaves time at `now` to renew it. A holder for which a lapse is final begins only then.
+    pub fn has_proof(&self, now: Instant) -> bool {
         let proof = &self.liveness.proof;
         let max_age = 2 * (self.liveness.timeout_nanos() / PROOFS_PER_TIMEOUT);
         !proof.is_needed || proof.committed.is_some_and(|at| now <= at.plus_nanos(max_age))

@@ -4,7 +4,7 @@
 use crate::{
     Zxid,
     client::Client,
-    session::for_recipes::late_writes::{Stall, WriteMark},
+    session::{Stall, WriteMark},
 };
 
 impl Client {

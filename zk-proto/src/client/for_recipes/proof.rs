@@ -3,12 +3,9 @@
 use core::fmt;
 use std::sync::Arc;
 
-use crate::{
-    Instant,
-    client::{
-        Client,
-        state::{ClientState, shared::Shared},
-    },
+use crate::client::{
+    Client,
+    state::{ClientState, shared::Shared},
 };
 
 /// Makes the session send proofs, and lapse without them, until it is dropped.
@@ -18,7 +15,7 @@ impl Client {
     /// The driver notices the new deadline only when it runs next, as it does for a new task.
     pub(crate) fn rely_on_proofs(&self) -> ProofUser {
         let shared = &self.session_ref.shared;
-        shared.lock().session.add_guard();
+        shared.lock().change_proof_users(1);
         ProofUser(shared.clone())
     }
 
@@ -26,27 +23,27 @@ impl Client {
     /// Replies keep their order, so that request is answered after the proof.
     pub(crate) fn renew_proof(&self) {
         let mut state = self.session_ref.shared.lock();
-        let now = state.guard_time();
+        let now = state.runtime_time();
         state.session.renew_proof(now);
     }
 
     /// Returns whether the session's proof is recent enough for a new guard.
     pub(crate) fn has_proof(&self) -> bool {
         let state = self.session_ref.shared.lock();
-        state.session.has_proof(state.guard_time())
+        state.session.has_proof(state.runtime_time())
     }
 }
 
 impl ClientState {
-    /// Returns the time by the runtime's clock, or without one, that of the driver's last run.
-    fn guard_time(&self) -> Instant {
-        self.recipes.lapses.clock.as_ref().map_or(self.now(), |clock| clock())
+    fn change_proof_users(&mut self, by: i32) {
+        self.recipes.proof_users += by;
+        self.session.set_relies_on_proofs(self.recipes.proof_users > 0);
     }
 }
 
 impl Drop for ProofUser {
     fn drop(&mut self) {
-        self.0.lock().session.remove_guard();
+        self.0.lock().change_proof_users(-1);
     }
 }
 

@@ -34,6 +34,8 @@ pub(in crate::client) struct RecipeState {
     pub(super) unsent_writes: Option<Arc<()>>,
     /// The number of [`DueTask`](super::counts::DueTask) values.
     pub(super) due_tasks: u32,
+    /// The number of [`ProofUser`](super::ProofUser) values.
+    pub(super) proof_users: i32,
     /// When and why locks last counted as lost, because the session might have expired.
     pub(super) lapses: Lapses,
     /// The thread of each [step](super::steps) in progress.

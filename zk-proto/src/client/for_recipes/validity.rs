@@ -25,7 +25,7 @@ use crate::{
         priority::Priority,
         state::{ClientState, Clock, deferred_wakes::DeferredWakes, timers::When},
     },
-    session::{Lapse, State},
+    session::{self, Lapse, State},
 };
 
 /// A consistent snapshot of what a guard needs to know about the session.
@@ -67,12 +67,13 @@ impl Client {
         }
         let session = &state.session;
         let has_quorum = matches!(session.state(), State::Connected { read_only: false, .. });
+        let validity = session.validity();
         Validity {
             is_open: state.is_open(),
             session: session.id(),
             connection: has_quorum.then_some(state.recipes.connection_count),
-            session_confirmed_at: session.last_confirmed().unwrap_or(state.now()),
-            valid_until: session.announced_valid_until().unwrap_or(state.now()),
+            session_confirmed_at: validity.map_or(state.now(), |validity| validity.confirmed_at),
+            valid_until: validity.map_or(state.now(), |validity| validity.valid_until),
             last_lapsed_confirmation: state.recipes.lapses.last_lapsed_confirmation,
         }
     }
@@ -81,13 +82,13 @@ impl Client {
     pub(crate) fn is_lapse_due(&self) -> bool {
         let state = self.session_ref.shared.lock();
         let Some(clock) = &state.recipes.lapses.clock else { return false };
-        state.session.lapse_deadline().is_some_and(|deadline| deadline <= clock())
+        state.session.validity().is_some_and(|validity| validity.lapses_at <= clock())
     }
 
     /// Returns whether the latest confirmation had lapsed at the driver's last run.
     pub(crate) fn is_confirmation_too_old(&self) -> bool {
         let state = self.session_ref.shared.lock();
-        state.session.is_confirmation_too_old(state.now())
+        state.session.validity().is_some_and(|validity| validity.connected_lapses_at <= state.now())
     }
 
     /// Returns a timer that ends when the session lapses, or at once if there is no session.
@@ -121,7 +122,7 @@ impl Client {
         let state = self.session_ref.shared.lock();
         // Count from before the lapse, even if a newer confirmation has arrived since.
         let confirmed_before_lapse = state.recipes.lapses.lapsed_confirmation_since(confirmed_when_held);
-        match confirmed_before_lapse.or(state.session.last_confirmed()) {
+        match confirmed_before_lapse.or(state.session.validity().map(|validity| validity.confirmed_at)) {
             Some(confirmed) => confirmed + state.session.timeout(),
             // Without any confirmation, the session could expire at any time.
             None => state.now(),
@@ -150,7 +151,8 @@ impl ClientState {
     /// guards. If the session was never confirmed, they lapse at once.
     #[inline]
     pub(in crate::client) fn guard_deadline(&self) -> Option<Instant> {
-        self.timers.has_lapse_timers().then(|| self.session.connected_lapse_deadline().unwrap_or(self.now()))
+        let deadline = || self.session.validity().map_or(self.now(), |validity| validity.connected_lapses_at);
+        self.timers.has_lapse_timers().then(deadline)
     }
 
     /// Makes the lapse timers due if the guards lapse now. Call it before any other timer fires.
@@ -199,10 +201,11 @@ impl ClientState {
 
     fn record_lapse_if_due(&mut self, clock_time: Instant) {
         // A session that was never confirmed cannot lapse.
-        let Some(confirmed) = self.session.last_confirmed() else { return };
+        let Some(session::Validity { confirmed_at: confirmed, lapses_at, .. }) = self.session.validity() else {
+            return;
+        };
         let has_clock_gone_back = self.has_clock_gone_back(clock_time);
-        let is_due =
-            has_clock_gone_back || self.session.lapse_deadline().is_some_and(|deadline| deadline <= clock_time);
+        let is_due = has_clock_gone_back || lapses_at <= clock_time;
         let is_recorded = self.recipes.lapses.lapsed_confirmation_since(confirmed).is_some();
         if !is_due || is_recorded || !self.is_open() {
             return;

@@ -33,7 +33,7 @@
 //! 4. A recovers, and delivers the abandoned handshake, which moves the session back to A. So the
 //!    leader accepts the old create, and `/a` appears.
 //!
-//! The session [detects](crate::session::for_recipes::late_writes) abandoned handshakes. A lost
+//! The session [detects](crate::session::late_writes) abandoned handshakes. A lost
 //! write may be late only if the client has abandoned a handshake after losing it. Such a write can
 //! land until its *landing deadline*: 40 s after the loss, by default. That is four times the usual
 //! `syncLimit`, after which the leader drops a stalled follower.
@@ -85,7 +85,7 @@ use crate::{
     code::ErrorCode,
     record::Stat,
     request::{Op, Version},
-    session::{End, Sent, for_recipes::late_writes::WriteMark},
+    session::{End, Sent, WriteMark},
 };
 use retry_loop::WriteAttempt;
 

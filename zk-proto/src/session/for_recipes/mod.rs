@@ -1,15 +1,8 @@
 //! What the session does for recipes. A session without recipes needs none of it.
 //!
-//! | module | need | the rest of the session calls |
-//! |---|---|---|
-//! | [`lapse`] | until when a guard is valid | nothing |
-//! | [`receipts`] | receipts must not pile up | `handle_receipt_reply`, on a reply |
-//! | [`late_writes`] | whether a lost write can still be applied | `track_late_writes`, on a disconnect |
-//!
-//! Recipes reach these modules through `client::for_recipes`.
+//! On a reply, the rest of the session calls `handle_receipt_reply` of [`receipts`]. Recipes reach
+//! this module through `client::for_recipes`.
 
-mod lapse;
-pub(crate) mod late_writes;
 mod receipts;
 
 use super::{
@@ -17,13 +10,19 @@ use super::{
     link::{auth::Auth, phase::Phase},
     requests::window,
 };
-use crate::hash::HashKey;
+use crate::{Zxid, hash::HashKey};
 
 pub(crate) const RECENT_BYTES: usize = window::RECENT_BYTES;
 
 impl<T, W: Clone> Session<T, W> {
     pub(crate) fn hash_key(&self) -> HashKey {
         self.watches.hash_key
+    }
+
+    /// Returns whether the session got the reply to the create of this ephemeral node. `path`
+    /// includes the chroot, and `created` is the node's `czxid`.
+    pub(crate) fn has_created(&self, path: &str, created: Zxid) -> bool {
+        self.ephemerals.has_created(path, created, self.watches.hash_key)
     }
 
     /// Returns whether the session is connected to a server that may be ClickHouse Keeper.

@@ -7,6 +7,7 @@
 mod chroot;
 mod ending;
 mod faulty_session;
+mod holding;
 mod hostile;
 #[cfg(zk_broken)]
 mod injected_bugs;

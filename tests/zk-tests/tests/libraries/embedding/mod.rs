@@ -12,6 +12,7 @@ mod examples {
 #[path = "../../../../../zk-proto/examples"]
 #[expect(dead_code, reason = "the tests call what each `main` calls")]
 mod proto_examples {
+    pub(super) mod bare_lock;
     pub(super) mod frame_loop;
     // The root of this example is not a `mod.rs`.
     #[path = "mio_loop/main.rs"]
@@ -35,6 +36,7 @@ mod bare_loops;
 mod by_hand;
 mod clocks;
 mod every_loop;
+mod holding_a_lock;
 mod in_a_mio_loop;
 mod keeping_a_node;
 mod on_an_executor;
@@ -58,7 +60,7 @@ use zk_testing::TestServer;
 pub(crate) use self::proto_examples::smol_io;
 use self::{
     examples::{calloop_loop, compio_io, printing_proxy},
-    proto_examples::{frame_loop, mio_loop, no_std, one_thread, toy_executor},
+    proto_examples::{bare_lock, frame_loop, mio_loop, no_std, one_thread, toy_executor},
 };
 
 /// The session timeout of tests that wait for it. A client notices a silent server after two thirds

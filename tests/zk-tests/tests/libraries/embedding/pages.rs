@@ -24,6 +24,7 @@ const PAGES: [Page; 2] = [
         sources: &[
             "zk-proto/docs/bare_loop.rs",
             "zk-proto/docs/ephemeral_node.rs",
+            "zk-proto/examples/bare_lock.rs",
             "tests/zk-tests/examples/printing_proxy.rs",
         ],
     },
@@ -63,6 +64,7 @@ const MAX_LOOP_LINES: usize = 50;
 #[test]
 fn the_part_of_an_example_that_users_copy_stays_short() {
     for example in [
+        "zk-proto/examples/bare_lock.rs",
         "zk-proto/examples/frame_loop.rs",
         "zk-proto/examples/mio_loop/zookeeper.rs",
         "zk-proto/examples/no_std/src/lib.rs",

@@ -15,10 +15,8 @@
 use alloc::boxed::Box;
 use core::time::Duration;
 
-use crate::{
-    Instant, Zxid,
-    session::{Session, error::DisconnectReason, link::phase::Phase},
-};
+use super::{Session, error::DisconnectReason, link::phase::Phase};
+use crate::Instant;
 
 /// How long the background clean-up of lost writes assumes that a stall can last. A large
 /// `late_write_wait` extends this time.
@@ -31,22 +29,25 @@ const LONGEST_STALL: Duration = Duration::from_secs(40);
 /// a server without a leader does. A later close may be the timeout of a balancer.
 const MAX_REJECTION_DELAY: Duration = Duration::from_secs(1);
 
-/// Records when a write was submitted, as the number of links that the client had lost by then.
+/// Records when a write was submitted, for [`Session::stall_since`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct WriteMark(u64);
+pub struct WriteMark {
+    links_lost: u64,
+}
 
 /// Two estimates of when a stalled server can no longer deliver a lost write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Stall {
-    /// How long a caller waits. This is the shorter estimate, because a waiting caller may block
-    /// other clients too.
-    pub(crate) usual_end: Instant,
-    /// For the clean-up in the background.
-    pub(crate) latest_end: Instant,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Stall {
+    /// [`late_write_wait`](crate::Config::late_write_wait) after the disconnect. A caller waits
+    /// only this long, because it may block other clients meanwhile.
+    pub usual_end: Instant,
+    /// Twice as long after the disconnect, and at least 40 s. For a clean-up in the background.
+    pub latest_end: Instant,
 }
 
 #[derive(Debug)]
-pub(in crate::session) struct LateWrites {
+pub(super) struct LateWrites {
     /// The latest link that was lost with writes in flight.
     last: LostLink,
     /// The latest such link after which the client abandoned a handshake. Its writes may be late.
@@ -60,26 +61,24 @@ struct LostLink {
 }
 
 impl<T, W: Clone> Session<T, W> {
-    /// Returns the mark of the writes that are submitted from now on.
-    pub(crate) fn write_mark(&self) -> WriteMark {
-        WriteMark(self.stats.links_lost)
+    /// Returns the mark of the writes that are submitted from now on. If one of them is lost, pass
+    /// the mark to [`stall_since`](Self::stall_since).
+    pub fn write_mark(&self) -> WriteMark {
+        WriteMark { links_lost: self.stats.links_lost }
     }
 
     /// Returns until when a stalled server could deliver a write that was submitted since `mark`.
     /// These times may be in the past. Returns `None` if no such write can arrive late.
-    pub(crate) fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
+    ///
+    /// After a reconnect and a `sync`, a lost write has normally either been applied, or never will
+    /// be. Ask then: until the stall's end, a read that does not show the write proves nothing.
+    pub fn stall_since(&self, mark: WriteMark) -> Option<Stall> {
         let link = self.late_writes.as_ref()?.may_land?;
         let was_lost_before_write = link.mark < mark;
         if was_lost_before_write {
             return None;
         }
         Some(Stall { usual_end: link.at + self.config.late_write_wait, latest_end: link.at + self.longest_stall() })
-    }
-
-    /// Returns whether the session got the reply to the create of this ephemeral node. `path`
-    /// includes the chroot, and `created` is the node's `czxid`.
-    pub(crate) fn has_created(&self, path: &str, created: Zxid) -> bool {
-        self.ephemerals.has_created(path, created, self.watches.hash_key)
     }
 
     /// Returns the stall that the background clean-up assumes. It delays no caller, so it can
@@ -89,10 +88,7 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Records what the current link leaves unanswered, just before it is dropped.
-    pub(in crate::session) fn track_late_writes(&mut self, cause: &DisconnectReason) {
-        if !cfg!(feature = "recipes") {
-            return;
-        }
+    pub(super) fn track_late_writes(&mut self, cause: &DisconnectReason) {
         if matches!(&self.phase, Phase::Ready(ready) if ready.in_flight.iter().any(|entry| entry.is_write())) {
             self.record_lost_writes();
         } else if self.abandons_handshake(cause) {
