@@ -51,9 +51,6 @@ pub mod work_queues {}
 #[doc = include_str!("membership.md")]
 pub mod membership {}
 
-#[doc = include_str!("fleet.md")]
-pub mod fleet {}
-
 #[doc = include_str!("own_recipe.md")]
 pub mod own_recipe {}
 
