@@ -1,7 +1,7 @@
-//! Helpers for recipes in a fleet of processes, and for the advice of the guide's chapter on
-//! deploying one.
+//! Helpers for recipes in a fleet of processes, and for the advice of the guide's production
+//! checklist on deploys.
 //!
-//! A test of advice also shows the harm that the advice avoids, so the chapter's description of
+//! A test of advice also shows the harm that the advice avoids, so the guide's description of
 //! both stays true.
 
 use std::time::Duration;
