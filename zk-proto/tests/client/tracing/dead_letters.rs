@@ -1,4 +1,4 @@
-//! The warning about dead letters that are more open than their queue.
+//! Dead letters are as private as their queue. Existing ones that are more open cause a warning.
 
 use super::record_recipes;
 use crate::prelude::*;
@@ -39,8 +39,9 @@ fn count_moves(mut events: Vec<String>) -> (usize, Vec<String>) {
 #[test]
 fn only_dead_letters_that_are_more_open_than_their_queue_warn_and_only_once() {
     let cases = [
-        (Some(private()), None, &[WARNING][..]),
-        (Some(readable_by_all()), None, &[WARNING]),
+        (Some(private()), None, &[][..]),
+        (Some(readable_by_all()), None, &[]),
+        (Some(readable_by_all()), Some(Acl::open()), &[WARNING]),
         (Some(private()), Some(readable_by_all()), &[WARNING]),
         (Some(private()), Some(private()), &[]),
         (Some(readable_by_all()), Some(readable_by_all()), &[]),
@@ -79,9 +80,30 @@ fn a_queue_with_an_acl_protects_its_dead_letters_and_does_not_warn() {
 }
 
 #[test]
+fn new_dead_letters_are_as_private_as_their_queue_and_open_to_its_workers() {
+    record_recipes(async |env, _| {
+        create_queue(&env, "/q", &private()).await;
+        let queue = WorkQueue::new(&env.client, "/q").unwrap();
+        assert_eq!(queue.put(b"item").await, Ok(()));
+        // The worker may take items, but not put them.
+        env.client.set_acl("/q/entries", &[Acl::creator(Perms::READ | Perms::DELETE | Perms::ADMIN)]).await.unwrap();
+
+        assert_eq!(queue.take().await.unwrap().divert().await, Ok(()));
+
+        let letter = queue.dead_letters().take().await.unwrap();
+        for path in ["/app/q-dead", "/app/q-dead/entries", "/app/q-dead/taken"] {
+            let listed = env.other_client.get_children(path).await;
+            assert_eq!(listed.unwrap_err().code(), Some(ErrorCode::NoAuth), "{path}");
+        }
+        assert_eq!(letter.ack().await, Ok(()));
+    });
+}
+
+#[test]
 fn an_item_that_runs_out_of_attempts_warns_even_if_the_client_closes_at_once() {
     record_recipes(async |env, recorder| {
         create_queue(&env, "/q", &private()).await;
+        create_queue(&env, "/q-dead", &Acl::open()).await;
         let queue = WorkQueue::new(&env.client, "/q").unwrap().divert_after(1);
         assert_eq!(queue.put(b"item").await, Ok(()));
         queue.take().await.unwrap().nack().await.unwrap();

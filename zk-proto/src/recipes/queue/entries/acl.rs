@@ -129,6 +129,31 @@ impl Store {
         Ok(self.acl_like(session, model, new).await?.map(|acl| acl.iter().map(with_write).collect()))
     }
 
+    /// Returns the ACL for the node `new` of dead letters, or `None` if the client's default is no
+    /// more open than the node `origin` of their queue.
+    ///
+    /// Workers create the dead letters, so those that may delete items get `CREATE` and `WRITE` too.
+    pub(crate) fn acl_of_dead_letters<'a>(
+        &'a self,
+        origin: &'a str,
+        new: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Vec<Acl>>, Error>> {
+        Box::pin(async move {
+            let client = &self.client;
+            let (_, acl) = in_one_session(client, |session| acl_to_copy(client, session, origin, new)).await?;
+            let Some(acl) = acl else { return Ok(None) };
+            if acl.iter().any(has_masked_digest) {
+                return Err(masked_acl_error(client, origin));
+            }
+            let for_workers = |entry: &Acl| {
+                let added =
+                    if entry.perms.contains(Perms::DELETE) { Perms::CREATE | Perms::WRITE } else { Perms::NONE };
+                Acl { perms: entry.perms | added, ..entry.clone() }
+            };
+            Ok(Some(acl.iter().map(for_workers).collect()))
+        })
+    }
+
     /// Creates the parent `path` and its missing ancestors, with the ACL of `model`.
     pub(crate) fn ensure_like<'a>(&'a self, model: &'a Model, path: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
@@ -147,7 +172,7 @@ fn has_default_acl(client: &Client, path: &str) -> bool {
 /// after a divert, and only if the queue has no ACL setting.
 ///
 /// The client checks each path once, in the background, so that this cannot fail or delay a divert.
-/// It does not copy the queue's ACL, which may hide its digests, or not let a worker create entries.
+/// Only nodes that existed before can be more open.
 pub(crate) fn warn_of_open_dead_letters(client: &Client, queue: Arc<str>, dead: Arc<str>) {
     if !cfg!(feature = "tracing") || has_default_acl(client, &dead) || !client.note_dead_letters(&dead) {
         return;

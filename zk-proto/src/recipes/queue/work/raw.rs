@@ -96,6 +96,7 @@ impl RawQueue {
         dead.has_custom_claims_path = false;
         dead.max_claims = None;
         dead.store.limit = None;
+        dead.store.origin = Some(self.store.path.clone());
         dead.with_layout(self.layout, self.store.name_format)
     }
 
