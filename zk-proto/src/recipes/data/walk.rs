@@ -126,8 +126,8 @@ impl TreeWalk {
 
     /// Also reads the ACL of each node. This costs one more request for each node.
     ///
-    /// **Without the `ADMIN` permission, the digests can be [masked](Client::get_acl).** A copy of a
-    /// node with such an ACL locks its owner out.
+    /// Without the `ADMIN` permission, the digests can be [masked](Client::get_acl). The client
+    /// refuses to store such an ACL.
     pub fn with_acl(self) -> TreeWalk<(NodeData, Vec<Acl>)> {
         self.with_parts(Parts { data: true, stat: false, acl: true }, |contents| {
             (contents.data.expect("the data was requested"), contents.acl)
@@ -159,9 +159,11 @@ impl<N> TreeWalk<N> {
     /// Skips a node and its descendants, without reading them, if the filter returns false for the
     /// node's path. The filter is not called for the first node.
     ///
-    /// **A second call replaces the filter,** unlike that of an iterator.
-    pub fn filter(mut self, keeps: impl FnMut(&str) -> bool + Send + 'static) -> Self {
-        self.traversal.filter = Some(Box::new(keeps));
+    /// Filters add up, as those of an iterator do.
+    pub fn filter(mut self, mut keeps: impl FnMut(&str) -> bool + Send + 'static) -> Self {
+        let mut earlier = self.traversal.filter.take();
+        let both = move |path: &str| earlier.as_mut().is_none_or(|earlier| earlier(path)) && keeps(path);
+        self.traversal.filter = Some(Box::new(both));
         self
     }
 
