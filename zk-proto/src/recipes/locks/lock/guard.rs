@@ -220,8 +220,8 @@ impl LockGuard {
     ///
     /// Use a [`MultiLock`](crate::recipes::MultiLock), whose guard has a `run` for all its locks.
     /// If you nest calls of `run` instead, **drop both guards before you acquire again**. Only the
-    /// call that returns the loss abandons its node, so the other guard can block the next acquire
-    /// forever.
+    /// call that returns the loss abandons its node, so the other guard can block the next acquire,
+    /// or make it fail with [`LostGuard`](crate::ErrorKind::LostGuard).
     ///
     /// ```
     /// # use zk_proto::{client::Error, recipes::Lock};

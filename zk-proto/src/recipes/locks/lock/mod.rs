@@ -199,8 +199,8 @@ impl Lock {
     ///
     /// * All other clients of the lock must also accept these names. Curator and kazoo do not
     ///   accept arbitrary names. A `Lock` without this option accepts a prefix that ends with
-    ///   `lock-`. It ignores one such as `n-`, so a deploy that removes that prefix can have two
-    ///   holders.
+    ///   `lock-`. Behind a node with another one, such as `n-`, it waits, and fails with
+    ///   [`ForeignContender`](crate::ErrorKind::ForeignContender) after a session timeout.
     /// * A lock of `zookeeper-client` accepts its own name as the prefix, such as `n-`, with or
     ///   without `lock-` behind it.
     /// * Acquiring and releasing take one more round trip each. If a stalled server may still
@@ -294,7 +294,8 @@ impl Lock {
     /// Waits until the lock is acquired, and returns its guard.
     ///
     /// Drop any earlier [`LockGuard`] of this lock first, even if it is in doubt or lost. Otherwise
-    /// this call may wait for that guard's node for ever.
+    /// this call waits for that guard's node. Behind a lost guard, it fails with
+    /// [`LostGuard`](crate::ErrorKind::LostGuard) after a session timeout.
     ///
     /// To limit the wait, use [`acquire_within`](Self::acquire_within). tokio's `timeout` nests two
     /// results, and the compiler does not warn if you check only one.
