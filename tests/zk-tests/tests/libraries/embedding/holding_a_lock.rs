@@ -149,12 +149,12 @@ fn the_lock_excludes_the_recipe_and_the_recipe_excludes_it() {
     assert!(!bare[0].is_holder());
     guard.release().wait().unwrap();
     run_until(&mut bare, |[bare]| bare.is_holder());
-    assert!(recipe.try_acquire().wait().unwrap().is_none());
+    assert!(recipe.acquire_now().or_none().wait().unwrap().is_none());
 
     bare[0].session.close();
     assert!(!bare[0].is_holder());
     run_until(&mut bare, |[bare]| matches!(bare.session.wants(), Wants::Nothing(_)));
-    assert!(recipe.try_acquire().wait().unwrap().is_some());
+    assert!(recipe.acquire_now().or_none().wait().unwrap().is_some());
 }
 
 #[test]
