@@ -19,7 +19,7 @@ pub(super) async fn assert_persistent(context: &TestContext, client: &Client, pa
     }
 }
 
-/// A server deletes only containers that have had a child.
+/// A server before 3.10 deletes only containers that have had a child.
 async fn add_and_delete_child(client: &Client, path: &str) {
     let child = format!("{path}/child");
     client.create(&child, b"").await.unwrap_or_else(|error| panic!("{path} is not persistent: {error}"));

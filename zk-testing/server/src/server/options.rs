@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use super::requests::sasl::Users;
 
+/// The default of `znode.container.maxNeverUsedIntervalMs` since 3.10 (ZOOKEEPER-4915).
+const CONTAINER_MAX_NEVER_USED: Duration = Duration::from_mins(5);
+
 /// The release that the server imitates where releases differ.
 ///
 /// Versions are ordered by their features: each has all the features of the earlier ones. The
@@ -68,6 +71,15 @@ pub enum Version {
     /// 3.9.3.
     #[default]
     V3_9,
+    /// 3.10.0, after its source. Unlike in 3.9.3:
+    ///
+    /// * A container that never had a child is deleted five minutes after its last change.
+    /// * A `multiRead` of more than 1,000 reads or 64 MiB fails with `BadArguments`, as it does
+    ///   since 3.8.8 and 3.9.7.
+    /// * Replayed events are always [filtered by ACL](Options::withhold_replayed_events).
+    ///
+    /// Not imitated: its refusal of DIGEST-MD5 in FIPS mode, and that a node's version skips -1.
+    V3_10,
     /// ClickHouse Keeper 26.6 with all feature flags on, reached at a follower.
     /// It has the features of 3.9 except `getEphemerals`, `getAllChildrenNumber`, `whoAmI` and
     /// SASL. The node `/keeper/feature_flags` lists its features.
@@ -171,7 +183,8 @@ pub struct Options {
     pub enforce_quota: bool,
     /// How often the server checks for overdue containers and TTL nodes.
     pub container_check_interval: Duration,
-    /// The time after which a container that never had a child is deleted; `None` for never.
+    /// The time after which a container that never had a child is deleted. `None` selects the
+    /// release's default: five minutes for 3.10, and never for the others.
     pub container_max_never_used: Option<Duration>,
     /// Whether the server starts cut off from its ensemble, and how it then serves clients.
     pub read_only: Option<ReadOnly>,
@@ -246,6 +259,11 @@ impl Options {
     /// lowered to the maximum.
     pub(super) fn negotiate_timeout(&self, wanted_ms: i32) -> i32 {
         wanted_ms.max(self.min_timeout_ms()).min(self.max_timeout_ms())
+    }
+
+    /// Returns how long a container that never had a child stays, or `None` if it stays for good.
+    pub(super) fn unused_container_lifetime(&self) -> Option<Duration> {
+        self.container_max_never_used.or((self.version == Version::V3_10).then_some(CONTAINER_MAX_NEVER_USED))
     }
 
     pub(super) fn answers_word(&self, word: &str) -> bool {

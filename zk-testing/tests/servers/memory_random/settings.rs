@@ -88,7 +88,8 @@ impl Settings {
             0..=4 => Version::V3_4,
             5 => Version::V3_5,
             6..=8 => Version::V3_8,
-            9.. => Version::V3_9,
+            9 => Version::V3_9,
+            10.. => Version::V3_10,
         };
         // Since 3.9.6, a client that reconnects is not told of changes to nodes that it may not
         // read.

@@ -81,6 +81,7 @@ impl Server {
             Version::V3_8 => "3.8.0-in-memory, built on 2022-02-25 08:49 UTC",
             Version::Keeper26 => "v26.6-in-memory",
             Version::V3_9 => "3.9.3-in-memory, built on 2024-10-17 23:21 UTC",
+            Version::V3_10 => "3.10.0-in-memory, built on 2026-11-10 00:00 UTC",
         }
     }
 

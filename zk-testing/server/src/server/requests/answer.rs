@@ -48,6 +48,16 @@ impl ReplyBody<'_> {
         }
     }
 
+    /// Returns how much of one `multiRead` result ZooKeeper counts towards its size limit.
+    pub(crate) fn payload_len(&self) -> usize {
+        match self {
+            Self::Data(node) | Self::NeverNullData(node) => node.data_len(),
+            // Java measures a name in UTF-16 units.
+            Self::Children(names, _) => names.iter().map(|name| name.encode_utf16().count() + 4).sum(),
+            _ => 0,
+        }
+    }
+
     pub(crate) fn encode(&self, out: &mut Encoder<'_>) {
         match self {
             Self::Empty | Self::BareError(_) => {}

@@ -33,6 +33,12 @@ use crate::server::{
     writes::multi::is_sub_operation,
 };
 
+/// The default of `zookeeper.multiRead.maxOps`.
+const MAX_MULTI_READ_OPS: usize = 1_000;
+
+/// The default of `zookeeper.multiRead.maxResponseBytes`.
+const MAX_MULTI_READ_BYTES: usize = 64 << 20;
+
 /// Carries out reads for one connection. Replies borrow only from the tree (`'a`).
 pub(crate) struct Reader<'a, 'b> {
     pub(crate) tree: &'a Tree,
@@ -117,12 +123,12 @@ impl<'a> Reader<'a, '_> {
         if path.contains('\0') {
             return Err(ErrorCode::BadArguments);
         }
-        // Only 3.9 checks the ACL for `exists`.
+        // ZooKeeper checks the ACL for `exists` since 3.9.
         let node = match self.options.version {
             Version::Keeper | Version::V3_4 | Version::V3_5 | Version::V3_8 | Version::Keeper26 => {
                 self.tree.get(path).ok_or(ErrorCode::NoNode)?
             }
-            Version::V3_9 => self.permitted_node(path, Perms::READ)?,
+            Version::V3_9 | Version::V3_10 => self.permitted_node(path, Perms::READ)?,
         };
         Ok(ReplyBody::Stat(node.stat()))
     }
@@ -166,8 +172,8 @@ impl<'a> Reader<'a, '_> {
         ReplyBody::Paths(paths)
     }
 
-    /// Carries out a `multiRead`, in which each read succeeds or fails on its own. A null path
-    /// stops it with an error, but the answer still has the earlier results.
+    /// Carries out a `multiRead`, in which each read succeeds or fails on its own. A null path or
+    /// the size limit of 3.10 stops it with an error, but the answer still has the earlier results.
     fn multi_read(&mut self, body: Bytes) -> ReadOutcome<'a> {
         let request: MultiRequest = match decode(body) {
             Ok(request) => request,
@@ -176,8 +182,13 @@ impl<'a> Reader<'a, '_> {
         if !is_well_formed(&request) {
             return Err(ErrorCode::MarshallingError).into();
         }
+        let has_limits = self.options.version == Version::V3_10;
+        if has_limits && request.entries.len() > MAX_MULTI_READ_OPS {
+            return Err(ErrorCode::BadArguments).into();
+        }
         let mut results = Vec::new();
         let mut err = ErrorCode::Ok;
+        let mut payload_len = 0;
         let mut estimated_len = 0;
         for entry in &request.entries {
             let (path, op) = match &entry.body {
@@ -190,6 +201,11 @@ impl<'a> Reader<'a, '_> {
                 }
             };
             let (result_op, answer) = self.multi_read_entry(op, &java::decode_string(path));
+            payload_len += answer.payload_len();
+            if has_limits && payload_len > MAX_MULTI_READ_BYTES {
+                err = ErrorCode::BadArguments;
+                break;
+            }
             estimated_len += answer.estimated_len();
             results.push((result_op, answer));
             if estimated_len > self.options.output_limit_bytes {

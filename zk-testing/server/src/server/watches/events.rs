@@ -76,7 +76,7 @@ impl Server {
         let (checks_acl, zxid) = match self.options.version {
             Version::Keeper | Version::Keeper26 | Version::V3_4 | Version::V3_5 => (false, NO_ZXID),
             Version::V3_8 => (true, NO_ZXID),
-            Version::V3_9 => (true, zxid),
+            Version::V3_9 | Version::V3_10 => (true, zxid),
         };
         for slot in watchers {
             let is_withheld = checks_acl && !self.may_read(slot, acl);
@@ -167,9 +167,8 @@ impl Server {
     fn send_missed_event(&mut self, slot: ConnectionSlot, path: &str, event: EventType) {
         // The option imitates ZooKeeper 3.9.6, which checks the ACL for replayed events too. A
         // deleted node has no ACL left to check, so its event is always sent.
-        if self.options.withhold_replayed_events
-            && self.tree.get(path).is_some_and(|node| !self.may_read(slot, &node.acl))
-        {
+        let checks_acl = self.options.withhold_replayed_events || self.options.version == Version::V3_10;
+        if checks_acl && self.tree.get(path).is_some_and(|node| !self.may_read(slot, &node.acl)) {
             return;
         }
         self.send_event(slot, &java::encode_string(path), event, NO_ZXID);

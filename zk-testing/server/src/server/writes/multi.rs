@@ -1,7 +1,7 @@
 //! The operation `multi`: its sub-operations and its results.
 //!
 //! Servers differ in how they decode a multi, and in the order of their checks. This module
-//! imitates each [`Version`]. The old `Keeper` sorts before 3.4, and `Keeper26` after 3.9.
+//! imitates each [`Version`]. The old `Keeper` sorts before 3.4, and `Keeper26` after 3.10.
 //!
 //! A create has an operation code, such as `create2`, and a *mode*, such as `Container`. From these
 //! the server derives its *kind*, which decides, for example, whether the result has a `Stat`. Up
@@ -104,7 +104,7 @@ fn parse_create(op: OpCode, request: CreateRequest, version: Version) -> Result<
             CreateMode::Container => CreateKind::Container,
             _ => CreateKind::Plain,
         },
-        Version::V3_9 | Version::Keeper26 => create_kind_since_3_9(op, &request)?,
+        Version::V3_9 | Version::V3_10 | Version::Keeper26 => create_kind_since_3_9(op, &request)?,
     };
     let CreateRequest { path, data, acl, mode } = request;
     Ok(Create { kind, path, data, acl, mode, ttl: NO_TTL })

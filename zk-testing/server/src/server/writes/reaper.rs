@@ -26,7 +26,7 @@ impl Server {
     pub(crate) fn may_have_overdue_nodes(&self) -> bool {
         self.zxid_at_last_reaping != self.zxid
             || !self.tree.with_ttl.is_empty()
-            || self.options.container_max_never_used.is_some()
+            || self.options.unused_container_lifetime().is_some()
     }
 
     /// If the check is due, schedules the next one and returns the overdue nodes. The caller
@@ -44,7 +44,7 @@ impl Server {
         self.zxid_at_last_reaping = self.zxid;
         let now = self.wall_ms();
         let never_used_limit =
-            self.options.container_max_never_used.map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
+            self.options.unused_container_lifetime().map(|limit| i64::try_from(millis(limit)).unwrap_or(i64::MAX));
         let candidates = self.tree.containers.iter().chain(&self.tree.with_ttl);
         let should_delete =
             |path: &str| self.tree.get(path).is_some_and(|node| is_overdue(node, now, never_used_limit));
