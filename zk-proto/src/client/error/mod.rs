@@ -359,6 +359,13 @@ impl Error {
                 let MultiFailure { index, error, .. } = &**failure;
                 write!(f, "operation {index} of the multi failed: {error} ({}); none was applied", op.requirement())
             }
+            // The client has validated the paths, so only the server's limits are left as a cause.
+            (ErrorKind::Server(ErrorCode::BadArguments), OpCode::MultiRead) => write!(
+                f,
+                "{kind}; by default, ZooKeeper 3.8.8, 3.9.7 and later refuse more than 1,000 reads or 64 MiB in one \
+                 multiRead: split the call, or raise `zookeeper.multiRead.maxOps` or \
+                 `zookeeper.multiRead.maxResponseBytes` on the servers"
+            ),
             // The caller of a recipe cannot add an option to its creates.
             (ErrorKind::Server(ErrorCode::NoNode), Create | Create2 | CreateContainer | CreateTtl)
                 if calls.is_empty() =>

@@ -14,6 +14,8 @@ mod footprint;
 mod load;
 mod lost_bursts;
 #[cfg(feature = "test-hooks")]
+mod multi_read_limits;
+#[cfg(feature = "test-hooks")]
 mod quorum_sync;
 mod request_timeout;
 mod requests;
