@@ -75,7 +75,7 @@ table! {
     Semaphore: acquire(), acquire_now(), acquire_within(any()),
         acquire_many(2), acquire_many_now(2), acquire_many_within(2, any());
     DoubleBarrier: enter(), enter_within(any());
-    Candidate: lead(async |_| ()), lead_blocking(|_, _| ()), gained();
+    Candidate: lead(async |_| ()), lead_blocking(|_, _| ());
     Share: next();
 
     Queue: take();
@@ -91,6 +91,8 @@ table! {
     // Correct: a busy lease is an error, and a time lease has no guard to keep.
     TimeLease: obtain_now(any());
     MultiTimeLease: obtain_now(any());
+    // Correct: the candidate keeps the term.
+    Candidate: gained();
     // The lint does not look into an `Option`. An empty queue is no error, and a caller that
     // ignores the result has no item to work on.
     Queue: try_take(), take_timeout(any());
@@ -165,7 +167,10 @@ fn writes_of_data_need_only_a_question_mark(
 /// Each of these ends a candidacy, a membership, a registration or a node at once.
 #[expect(dead_code)]
 fn dropped_handles_warn(client: &Client, latch: &LeaderLatch, group: &Group, discovery: &Discovery) {
-    forms!(#[expect(unused_must_use)] dropped latch.campaign().gained());
+    #[expect(unused_must_use)]
+    let _ = || {
+        latch.campaign();
+    };
     forms!(#[expect(unused_must_use)] dropped group.join("a", "")?);
     forms!(#[expect(unused_must_use)] dropped client.timeout(any(), group.join("a", "")?));
     forms!(#[expect(unused_must_use)] dropped discovery.register(&any())?);
@@ -280,6 +285,19 @@ fn correct_uses_of_guards_are_silent(client: &Client, lock: &Lock, latch: &Leade
         let candidate = latch.campaign();
         let term = candidate.gained().await?;
         candidate.transaction(&term).set_data("/a", "", None).await?;
+        Ok(())
+    };
+    let candidate = latch.campaign();
+    forms!(dropped candidate.gained());
+}
+
+/// These withdraw at the end of the statement. They have the same types as the correct forms.
+#[expect(dead_code)]
+fn a_temporary_candidate_is_silent_unless_its_result_is_bound(latch: &LeaderLatch) {
+    forms!(dropped latch.campaign().gained());
+    let _ = async || latch.campaign().gained().await.is_ok();
+    let _ = async || -> Fallible {
+        let _term: Term = latch.campaign().gained().await?.clone();
         Ok(())
     };
 }
