@@ -134,8 +134,8 @@ struct Creator<'a> {
     spec: &'a NodeSpec<'a>,
     /// The requested path: `<parent>/<prefix>`.
     path_prefix: &'a str,
-    /// Cleans up a newly created parent if the create fails, because servers delete only containers
-    /// that have had a child.
+    /// Cleans up a newly created parent if the create fails, because servers before 3.10 delete
+    /// only containers that have had a child.
     container: UnusedContainer<'a>,
     was_parent_missing: AtomicBool,
     /// How many containers directly above the node this call has created.

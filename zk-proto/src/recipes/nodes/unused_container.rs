@@ -1,8 +1,9 @@
 //! Lets the server delete a container whose first child was never created.
 //!
 //! Suppose that an acquire creates the container `/locks/a`, and is cancelled before it creates its
-//! lock node. By default, servers delete only containers that have had a child (ZOOKEEPER-3546), so
-//! `/locks/a` would stay. The client therefore adds and removes a child in one transaction.
+//! lock node. By default, servers before 3.10 delete only containers that have had a child
+//! (ZOOKEEPER-3546), so `/locks/a` would stay. The client therefore adds and removes a child in one
+//! transaction.
 //!
 //! It cannot simply delete `/locks/a`. Another client may just have created that path as a
 //! persistent node, and no reply distinguishes such a node from a container.

@@ -92,7 +92,7 @@ impl StepContext {
     }
 
     /// Returns a guard that cleans up a container parent which this step creates but leaves empty.
-    /// By default, servers keep a container that never had a child.
+    /// By default, servers before 3.10 keep a container that never had a child.
     fn parent_guard(&self) -> UnusedContainer<'_> {
         UnusedContainer::new(&self.client, self.parent())
     }

@@ -78,8 +78,8 @@ impl RawQueue {
 
     /// Returns whether an idle worker creates the parent of the claims below the queue's path,
     /// which has these `children`. Otherwise the next item would cost every worker a failed claim
-    /// and a create. An unused container stays, so it must not keep a path that the server
-    /// would delete.
+    /// and a create. Servers before 3.10 keep an unused container, so it must not keep a path that
+    /// the server would delete.
     fn should_create_claims_parent(&self, children: &Children) -> bool {
         path::parent(&self.claims_path) == Some(&*self.path)
             && !children.iter().any(|name| name == path::name(&self.claims_path))
