@@ -20,11 +20,11 @@ use zk_blocking::Dialer;
 use zk_proto::{
     Config, ConnectString, CreateMode, End, ErrorCode, Instant, Next, Pump, Session, State, path,
     request::{Children, Create2, GetChildren, GetData},
-    session::{CloseProgress, Event, RequestError, SubmitErrorKind, SubmitOptions, WatchId},
+    session::{CloseProgress, Event, Reply, RequestError, SubmitErrorKind, SubmitOptions, WatchId},
 };
 use zk_testing::TestServer;
 
-type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
+type Result<T = (), E = Box<dyn Error>> = std::result::Result<T, E>;
 
 const TICK: Duration = Duration::from_millis(10);
 const PIECES_OF_WORK: u32 = 20;
@@ -115,6 +115,7 @@ impl Process {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     List,
+    CreatePath,
     Create,
     WatchPredecessor,
     WatchOwn,
@@ -126,24 +127,24 @@ pub(crate) struct Lock {
     watch: Option<WatchId>,
     /// Whether the current connection has shown that the session's node is the first.
     is_first: bool,
+    /// Two lists may show that the node is missing, but only one may create it.
+    is_creating: bool,
 }
 
 impl Lock {
     /// The parent of `path` must exist.
     pub(crate) fn new(path: &str) -> Self {
-        Self { path: path.to_owned(), watch: None, is_first: false }
+        Self { path: path.to_owned(), watch: None, is_first: false, is_creating: false }
     }
 
     /// Call it before each piece of work, once the session's events are handled.
     pub(crate) fn is_held(&self, session: &Session<Step, ()>, now: Instant) -> bool {
-        self.is_first
-            && session.close_progress() == CloseProgress::NotRequested
-            && session.validity().is_some_and(|validity| now < validity.lapses_at)
+        self.is_first && session.may_hold(now)
     }
 
     /// Fails if the server refuses a request, as when an ACL forbids it.
     pub(crate) fn handle(&mut self, event: Event<Step, ()>, session: &mut Session<Step, ()>) -> Result {
-        let submitted = match event {
+        let result = match event {
             Event::State(State::Connected { read_only: false, .. }) | Event::Watch { .. } => self.list(session),
             Event::State(state) => {
                 self.is_first = false;
@@ -153,69 +154,84 @@ impl Lock {
                 }
                 Ok(())
             }
-            Event::Reply { tag, result } => match (tag, result) {
-                (Step::List, Ok(reply)) => self.handle_list(&reply.decode::<GetChildren>()?, session),
-                (Step::List, Err(RequestError::Server(ErrorCode::NoNode))) => {
-                    create(session, Create2::new(&self.path, b""))
-                }
-                (Step::WatchPredecessor, Ok(_)) => Ok(()),
-                (Step::WatchOwn, Ok(_)) => {
-                    self.is_first = true;
-                    Ok(())
-                }
-                (Step::Create, Err(error @ RequestError::Server(ErrorCode::NoNode))) => return Err(error.into()),
-                (Step::Create, Ok(_)) | (_, Err(RequestError::Server(ErrorCode::NoNode | ErrorCode::NodeExists))) => {
-                    self.list(session)
-                }
-                // The next connection begins with a list, which shows whether a lost create was applied.
-                (_, Err(RequestError::Lost | RequestError::Ended { .. })) => Ok(()),
-                (_, Err(error)) => return Err(error.into()),
-            },
+            Event::Reply { tag, result } => self.handle_reply(tag, result, session),
             _ => Ok(()),
         };
-        match submitted {
-            Ok(()) | Err(SubmitErrorKind::Ended(_)) => Ok(()),
-            Err(reason) => Err(reason.into()),
+        match result {
+            // The next session starts over.
+            Err(error) if matches!(error.downcast_ref(), Some(SubmitErrorKind::Ended(_))) => Ok(()),
+            result => result,
         }
     }
 
-    fn list(&mut self, session: &mut Session<Step, ()>) -> Submitted {
+    fn handle_reply(
+        &mut self,
+        step: Step,
+        result: Result<Reply, RequestError>,
+        session: &mut Session<Step, ()>,
+    ) -> Result {
+        use ErrorCode::{NoNode, NodeExists, ThrottledOp};
+        use RequestError::{Ended, Lost, Server};
+
+        self.is_creating &= !matches!(step, Step::CreatePath | Step::Create);
+        match (step, result) {
+            (Step::List, Ok(reply)) => self.handle_list(&reply.decode::<GetChildren>()?, session),
+            (Step::List, Err(Server(NoNode))) => self.create(Step::CreatePath, &self.path.clone(), session),
+            (Step::CreatePath, Err(error @ Server(NoNode))) => Err(error.into()),
+            (Step::WatchPredecessor, Ok(_)) => Ok(()),
+            (Step::WatchOwn, Ok(_)) => {
+                self.is_first = true;
+                Ok(())
+            }
+            (_, Ok(_) | Err(Server(NoNode | NodeExists | ThrottledOp))) => self.list(session),
+            // The next connection begins with a list.
+            (_, Err(Lost | Ended { .. })) => Ok(()),
+            (_, Err(error)) => Err(error.into()),
+        }
+    }
+
+    fn list(&mut self, session: &mut Session<Step, ()>) -> Result {
         self.is_first = false;
-        session.submit(&GetChildren::new(&self.path), Step::List, urgent()).map(drop).map_err(|refused| refused.reason)
+        session.submit(&GetChildren::new(&self.path), Step::List, urgent()).map_err(|refused| refused.reason)?;
+        Ok(())
     }
 
     /// A lost create can leave the session with a second node. Only the first counts.
-    fn handle_list(&mut self, names: &Children, session: &mut Session<Step, ()>) -> Submitted {
+    fn handle_list(&mut self, names: &Children, session: &mut Session<Step, ()>) -> Result {
         let Some(id) = session.id() else { return Ok(()) };
         let prefix = format!("{id}-lock-");
         let mut contenders = Vec::from_iter(names.into_iter().filter_map(|name| Some((path::sequence(name)?, name))));
         contenders.sort_unstable();
         let position = contenders.iter().position(|(_, name)| name.starts_with(&prefix));
         session.set_holding(position == Some(0));
-        if let Some(watch) = self.watch.take() {
-            session.unwatch(watch);
-        }
         let (step, (_, name)) = match position {
-            Some(0) => (Step::WatchOwn, contenders[0]),
-            Some(position) => (Step::WatchPredecessor, contenders[position - 1]),
-            None => {
-                let node = path::join(&self.path, &prefix);
-                return create(session, Create2::new(&node, b"").mode(CreateMode::EphemeralSequential));
+            None => return self.create(Step::Create, &path::join(&self.path, &prefix), session),
+            // The numbers no longer show the order of the nodes.
+            Some(own) if contenders[own].0 >= i32::MAX.unsigned_abs() => {
+                return Err(format!("the sequence counter of {} is used up; delete that node", self.path).into());
             }
+            Some(0) => (Step::WatchOwn, contenders[0]),
+            Some(own) => (Step::WatchPredecessor, contenders[own - 1]),
         };
         let node = path::join(&self.path, name);
         let (_, watch) =
             session.submit_watched(&GetData::new(&node), step, (), urgent()).map_err(|refused| refused.reason)?;
-        self.watch = Some(watch);
+        if let Some(earlier) = self.watch.replace(watch) {
+            session.unwatch(earlier);
+        }
         Ok(())
     }
-}
 
-type Submitted = std::result::Result<(), SubmitErrorKind>;
-
-fn create(session: &mut Session<Step, ()>, create: Create2<'_>) -> Submitted {
-    let options = SubmitOptions { independent: true, overfill: true, ..SubmitOptions::default() };
-    session.submit(&create, Step::Create, options).map(drop).map_err(|refused| refused.reason)
+    fn create(&mut self, step: Step, path: &str, session: &mut Session<Step, ()>) -> Result {
+        if self.is_creating {
+            return Ok(());
+        }
+        let mode = if matches!(step, Step::Create) { CreateMode::EphemeralSequential } else { CreateMode::Persistent };
+        let options = SubmitOptions { independent: true, overfill: true, ..SubmitOptions::default() };
+        session.submit(&Create2::new(path, b"").mode(mode), step, options).map_err(|refused| refused.reason)?;
+        self.is_creating = true;
+        Ok(())
+    }
 }
 
 /// The lock's reads must not wait behind the program's requests.

@@ -132,8 +132,8 @@ impl Proof {
 impl<T, W: Clone> Session<T, W> {
     /// Records the reply to `in_flight[index]` if it is a proof.
     #[inline(always)]
-    pub(super) fn record_proof(&mut self, index: usize, header: &ReplyHeader, body: &Bytes) {
-        if !self.liveness.proof.is_needed && !(is_from_ensemble(header.zxid) && self.begin_proofs()) {
+    pub(super) fn record_proof(&mut self, index: usize, header: &ReplyHeader, zxid_before: Zxid, body: &Bytes) {
+        if !self.liveness.proof.is_needed && !(is_from_ensemble(header.zxid) && self.begin_proofs(zxid_before)) {
             return;
         }
         let Phase::Ready(ready) = &self.phase else { return };
@@ -163,12 +163,12 @@ impl<T, W: Clone> Session<T, W> {
     }
 
     /// Handles the first reply from an ensemble. Returns whether guards need proofs from now on.
-    fn begin_proofs(&mut self) -> bool {
+    fn begin_proofs(&mut self, zxid_before: Zxid) -> bool {
         if !self.can_prove() {
             return false;
         }
         // A standalone server has grown into an ensemble. Until now, it alone decided on expiry.
-        if self.liveness.proof.has_guards {
+        if self.liveness.proof.has_guards && zxid_before > Zxid(0) && !is_from_ensemble(zxid_before) {
             self.liveness.proof.committed = self.liveness.confirmed();
         }
         self.liveness.proof.is_needed = true;
@@ -177,6 +177,13 @@ impl<T, W: Clone> Session<T, W> {
 
     fn can_prove(&self) -> bool {
         self.config.quorum_proofs && self.liveness.has_zookeeper_leader()
+    }
+
+    /// Returns whether guards rely on proofs, and the session has had one or needs none. Only a reply
+    /// shows whether it needs them.
+    pub(super) fn is_ever_proven(&self) -> bool {
+        let proof = &self.liveness.proof;
+        proof.has_guards && if proof.is_needed { proof.committed.is_some() } else { self.last_zxid > Zxid(0) }
     }
 
     pub(crate) fn set_relies_on_proofs(&mut self, has_guards: bool) {

@@ -9,8 +9,8 @@ use core::{mem, time::Duration};
 use super::{Lapse, Session, State, loss::is_program_stalled};
 use crate::Instant;
 
-/// Until when a lock, or anything else that ends with the session, may be used. See
-/// [`Session::set_holding`].
+/// How long the session's latest confirmation lasts, for a holder's timers.
+/// [`Session::may_hold`] decides whether the holder may work.
 ///
 /// Suppose that the session timeout is 10 s, the [margin](crate::Config::validity_margin) is 1 s,
 /// and the last confirming request was sent at 0 s. The session may expire at 10 s, so guards lapse
@@ -23,9 +23,9 @@ pub struct Validity {
     /// holder's [proof](crate::Config::quorum_proofs) is older. The session may expire one
     /// [timeout](Session::timeout) later.
     pub confirmed_at: Instant,
-    /// When a holder must stop in the current state, unless the session is confirmed again.
+    /// When that confirmation lapses in the current state.
     pub lapses_at: Instant,
-    /// When a holder must stop if the session stays connected. It is later than `valid_until` only
+    /// When it lapses if the session stays connected. That is later than `valid_until` only
     /// with a margin above half the timeout.
     pub connected_lapses_at: Instant,
     /// When a holder must stop after a disconnect. It stays fixed until the reconnect is complete.
@@ -34,7 +34,7 @@ pub struct Validity {
 
 impl<T, W: Clone> Session<T, W> {
     /// Sets whether the program holds a lock, leadership or the like. Set it when your node has
-    /// become the first, and then work only before [`Validity::lapses_at`].
+    /// become the first, and ask [`may_hold`](Self::may_hold) before each piece of work.
     ///
     /// A server that is cut off from the others still answers heartbeats, while they expire the
     /// session. So a holder's session:
@@ -45,13 +45,6 @@ impl<T, W: Clone> Session<T, W> {
     /// * leaves a silent server in time to reach another one before the lock lapses.
     ///
     /// The setting outlasts [`renew`](Self::renew). The example `bare_lock` has a complete lock.
-    ///
-    /// ```
-    /// # use zk_proto::{Instant, Session};
-    /// fn may_work(session: &Session<()>, is_first: bool, now: Instant) -> bool {
-    ///     is_first && session.validity().is_some_and(|validity| now < validity.lapses_at)
-    /// }
-    /// ```
     pub fn set_holding(&mut self, is_holding: bool) {
         if self.validity().is_some_and(|validity| validity.lapses_at <= self.now) {
             self.handle_lapse();
@@ -60,11 +53,25 @@ impl<T, W: Clone> Session<T, W> {
         self.set_relies_on_proofs(is_holding);
     }
 
-    /// Returns until when a [holder](Self::set_holding) may rely on the session. `None` before a
-    /// server has confirmed the session, and after its end.
+    /// Returns whether a [holder](Self::set_holding) may rely on the session at `now`. That is so
+    /// during a short outage too, but never without `set_holding`, or once a close has begun.
     ///
-    /// A reconnect can make the session valid again. Read your node first, because another client
-    /// may have deleted it meanwhile.
+    /// This says nothing about your node, which another client may delete. Watch it, and read it
+    /// again on each new connection.
+    pub fn may_hold(&self, now: Instant) -> bool {
+        let Some(validity) = self.validity() else { return false };
+        let end = match self.state {
+            State::Connected { read_only: false, .. } => validity.lapses_at,
+            State::Suspended { .. } => validity.valid_until,
+            State::Connected { read_only: true, .. } | State::Connecting | State::PresumedLost | State::Ended(_) => {
+                return false;
+            }
+        };
+        now < end && self.is_ever_proven() && !self.is_close_requested()
+    }
+
+    /// Returns how long the latest confirmation lasts. `None` before a server has confirmed the
+    /// session, and after its end.
     #[inline]
     pub fn validity(&self) -> Option<Validity> {
         let confirmed_at = self.liveness.proven()?;

@@ -32,16 +32,19 @@ pub struct SubmitOptions {
     /// losses continue, it fails with
     /// [`LostRepeatedly`](crate::session::RequestError::LostRepeatedly).
     pub resend: bool,
-    /// Whether a read overtakes the queued requests, as a lock holder's check of its node must. It
-    /// then cannot be withdrawn, and is not resent.
+    /// Whether a read overtakes the queued requests, as a lock holder's check of its node must. A
+    /// read that has overtaken others cannot be withdrawn, and is not resent. It stays behind a
+    /// `sync` with priority.
     ///
-    /// A write, and a request with a time limit, keep their place.
+    /// These keep their place: a write, a request with a time limit, and a read with a watch while a
+    /// change of the watches on its path is queued.
     pub priority: bool,
     /// Whether to queue the request even if the send queue is [full](crate::Limits::backlog_requests).
     /// The caller must then limit the number of such requests itself.
     pub overfill: bool,
     /// Whether the caller awaits this write's reply before it relies on the write. If a disconnect
-    /// loses it, the queued writes behind it then do not fail.
+    /// loses it, queued independent writes then do not fail, unless they follow a write without this
+    /// option.
     ///
     /// The session expects the caller to retry such a write. If writes of one size keep causing
     /// disconnects, it refuses that size with

@@ -1,4 +1,7 @@
 //! Queues and work queues.
+//!
+//! Add a test to the file of its feature, such as `ack_with`, or to `any_queue` if every kind of
+//! queue must pass it. A file that uses `Cluster` needs the feature `test-hooks`.
 
 mod ack_with;
 mod aged_paths;

@@ -2,8 +2,10 @@
 //!
 //! The session timeout is 30 s, so a `sync` is due after 3.75 s, and a proof after 10 s.
 
+use std::assert_matches;
+
 use zk_proto::{
-    SessionTicket, Zxid,
+    CreateMode, Session, SessionTicket, Zxid, request,
     session::{CloseProgress, Lapse},
 };
 
@@ -16,7 +18,7 @@ const IN_ENSEMBLE: i64 = 1 << 32;
 const END_OF_MULTI: [u8; 9] = [0xFF, 0xFF, 0xFF, 0xFF, 1, 0xFF, 0xFF, 0xFF, 0xFF];
 
 fn may_work(pair: &Pair) -> bool {
-    pair.session().validity().is_some_and(|validity| pair.now < validity.lapses_at)
+    pair.session().may_hold(pair.now)
 }
 
 fn write() -> SetData<'static> {
@@ -61,6 +63,7 @@ fn only_a_holder_sends_syncs_and_proofs() {
     pair.with_session(|session| session.set_holding(false));
 
     assert_eq!(serve(&mut pair, 60, true), (0, 0));
+    assert!(!may_work(&pair));
 }
 
 #[test]
@@ -92,19 +95,92 @@ fn after_a_long_wait_a_holder_may_work_only_with_a_new_proof() {
 
 #[test]
 fn the_handshake_of_a_resumed_session_is_no_proof() {
-    let ticket = SessionTicket { last_zxid: Zxid(IN_ENSEMBLE), ..on_ensemble().session().session_ticket().unwrap() };
-    let mut pair = Pair::new(config_with(|config| config.credentials = Some(ticket)));
-    pair.zxid = IN_ENSEMBLE;
-    pair.advance_clock_only(60 * SECOND);
+    // A ticket that was taken before the session's first reply has no zxid.
+    for last_zxid in [Zxid(IN_ENSEMBLE), Zxid(0)] {
+        let ticket = SessionTicket { last_zxid, ..on_ensemble().session().session_ticket().unwrap() };
+        let mut pair = Pair::new(config_with(|config| config.credentials = Some(ticket)));
+        pair.zxid = IN_ENSEMBLE;
+        pair.with_session(|session| session.set_holding(true));
+
+        pair.connect(&Handshake::default());
+        assert!(!may_work(&pair));
+        serve(&mut pair, 5, false);
+        assert!(!may_work(&pair));
+        serve(&mut pair, 5, true);
+
+        assert!(may_work(&pair));
+    }
+}
+
+fn keeper() -> Handshake {
+    Handshake { read_only: None, ..Handshake::default() }
+}
+
+/// Returns a holder that has created an ephemeral node.
+fn holder_after(handshake: &Handshake) -> Pair {
+    let mut pair = Pair::after_handshake(default_config(), handshake);
+    pair.submit(&Create2::new("/a", b"").mode(CreateMode::Ephemeral), 'a');
+    pair.answer_next(&[&[0, 0, 0, 2, b'/', b'a'], &stat_body()[..]].concat());
     pair.with_session(|session| session.set_holding(true));
-
-    pair.connect(&Handshake::default());
-    assert!(!may_work(&pair));
-    serve(&mut pair, 5, false);
-    assert!(!may_work(&pair));
-    serve(&mut pair, 5, true);
-
     assert!(may_work(&pair));
+    pair
+}
+
+#[test]
+fn a_holder_continues_through_a_short_outage_except_on_keeper() {
+    for (handshake, continues) in [(Handshake::default(), true), (keeper(), false)] {
+        let mut pair = holder_after(&handshake);
+
+        pair.disconnect();
+        pair.advance(SECOND);
+
+        assert_eq!(may_work(&pair), continues);
+        pair.advance(22 * SECOND);
+        assert!(!may_work(&pair));
+    }
+}
+
+#[test]
+fn a_holder_stops_when_its_close_begins() {
+    let mut pair = holder_after(&Handshake::default());
+
+    pair.with_session(Session::close);
+
+    assert!(!may_work(&pair));
+}
+
+#[test]
+fn a_server_that_offers_another_session_does_not_confirm_a_close() {
+    let mut pair = holder_after(&keeper());
+    pair.disconnect();
+    pair.with_session(Session::close);
+
+    pair.connect(&Handshake { session: 0x0DD, ..keeper() });
+
+    assert_matches!(pair.session().state(), State::Ended(_));
+    assert_eq!(pair.session().close_progress(), CloseProgress::Requested);
+}
+
+#[test]
+fn a_read_with_priority_stays_behind_a_sync_with_priority() {
+    let mut pair = Pair::connected();
+    let urgent = SubmitOptions { priority: true, ..SubmitOptions::default() };
+
+    pair.submit_with(&request::Sync::new("/"), 'a', urgent.clone()).unwrap();
+    pair.submit_with(&Exists::new("/a"), 'b', urgent).unwrap();
+
+    assert_eq!(pair.take_ops(), [OpCode::Sync, OpCode::Exists]);
+}
+
+#[test]
+fn earlier_losses_do_not_affect_a_read() {
+    let mut pair = Pair::connected();
+    let options = SubmitOptions { earlier_losses: 3, ..SubmitOptions::default() };
+
+    pair.submit_with(&Exists::new("/a"), 'a', options).unwrap();
+    pair.submit(&GetData::new("/a"), 'b');
+
+    assert_eq!(pair.take_ops(), [OpCode::Exists, OpCode::GetData]);
 }
 
 #[test]

@@ -9,7 +9,7 @@ use zk_blocking::{Wait, recipes};
 use zk_proto::{
     Config, Machine, Pump, Session, Wants,
     request::{Delete, Version},
-    session::{Lapse, SubmitOptions},
+    session::SubmitOptions,
 };
 use zk_testing::{TestServer, ensemble::Builder};
 
@@ -179,15 +179,10 @@ fn a_holder_on_a_cut_off_leader_stops_before_the_next_one_begins() {
     run_until(&mut all, |all| all.iter().all(|process| process.session.watch_count() == 1));
 
     followers.iter().for_each(|&follower| ensemble.peers().unwrap().sever_unnoticed(leader, follower));
-    let mut cause = None;
     run_until(&mut all, |[holder, _, next, next_of_control]| {
         assert!(!(holder.is_holder() && next.is_holder()), "two holders");
-        if !holder.is_holder() {
-            cause.get_or_insert_with(|| holder.session.lapse_cause(holder.session.metrics().at));
-        }
         next.is_holder() && next_of_control.is_holder()
     });
 
     assert!(all[1].is_holder(), "the old leader must still answer");
-    assert!(matches!(cause, Some(Lapse::Stalled | Lapse::NoQuorum | Lapse::Late)), "{cause:?}");
 }

@@ -88,7 +88,7 @@ impl ContenderQueue {
         let mut tie_break = TieBreak::ReadCzxids;
         loop {
             let predecessor = match self.position(&own, &names, tie_break).await? {
-                // Step 2: the lock is acquired.
+                // Step 2: the lock is acquired, once the session has a proof.
                 Position::First => {
                     let watch = handover_watches.and_then(Watches::into_own_watch).map(Box::new);
                     return Ok(JoinOutcome::First(Acquired { own, watch }));

@@ -172,7 +172,7 @@ fn has_default_acl(client: &Client, path: &str) -> bool {
 /// after a divert, and only if the queue has no ACL setting.
 ///
 /// The client checks each path once, in the background, so that this cannot fail or delay a divert.
-/// Only nodes that existed before can be more open.
+/// It finds dead letters that were created before the queue's node got its ACL.
 pub(crate) fn warn_of_open_dead_letters(client: &Client, queue: Arc<str>, dead: Arc<str>) {
     if !cfg!(feature = "tracing") || has_default_acl(client, &dead) || !client.note_dead_letters(&dead) {
         return;
