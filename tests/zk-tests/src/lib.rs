@@ -20,15 +20,16 @@ pub mod program;
 #[cfg(unix)]
 pub mod soak;
 
-/// Parses the value of a flag, which must be in a range.
+/// Returns a parser for a flag whose value must be in `range`. Unlike clap's, it also parses floats.
 #[cfg(unix)]
-fn parse_in_range<T: std::str::FromStr + PartialOrd + std::fmt::Display>(
-    text: &str,
-    min: T,
-    max: T,
-) -> Result<T, String> {
-    let number = text.parse().ok().filter(|number| *number >= min && *number <= max);
-    number.ok_or_else(|| format!("{text:?} is no number from {min} to {max}"))
+fn in_range<T>(range: std::ops::RangeInclusive<T>) -> impl Fn(&str) -> Result<T, String> + Clone
+where
+    T: std::str::FromStr + PartialOrd + std::fmt::Display + Clone,
+{
+    move |text| {
+        let number = text.parse().ok().filter(|number| range.contains(number));
+        number.ok_or_else(|| format!("expected a number from {} to {}", range.start(), range.end()))
+    }
 }
 
 // Only tests and examples use these, but a dev-dependency cannot be optional.

@@ -1,95 +1,86 @@
 //! The command-line flags of the `simulate` example.
 
+use std::error::Error;
 use std::ops::{Range, RangeInclusive};
-use std::str::FromStr;
 use std::time::Duration;
 
+use clap::{Parser, builder::PossibleValuesParser};
 use zk_simulator::sim::{self, Config, Fault, Faults, Refusal};
 
-/// The text of `--help`.
-pub(crate) const HELP: &str = "\
-Usage: simulate [--seeds FIRST..END | --seed N] [flags]
-       simulate --list, which prints the names of the workloads
-
-  --seeds FIRST..END  the seeds to run (default 0..10000)
-  --seed N            one run
-  --workload NAME     what the clients do (default mixed)
-  --keep-going        continue after a failure, and list all failing seeds
-  --trace             tell everything that happens
-  --digests           print the digest of each run instead of the coverage
-  --clients N[..=M]   how many clients there are at a time
-  --servers N[..=M]   how many servers there are
-  --fault-phase SECONDS
-                      how long faults are injected
-  --faults N          how many faults there are at most
-  --without A,B,…     kinds of faults to leave out
-  --help              this text";
-
-/// The parsed flags.
-#[derive(Clone, Debug)]
+/// Simulates clients, servers and a faulty network once for each seed.
+#[derive(Debug, Parser)]
+#[command(name = "simulate", args_override_self = true, allow_negative_numbers = true)]
 pub(crate) struct Args {
-    /// The seeds to simulate, one run each.
-    pub(crate) seeds: Range<u64>,
-    /// The name of the workload.
+    /// Prints the names of the workloads.
+    #[arg(long = "list", exclusive = true)]
+    pub(crate) lists_workloads: bool,
+    /// The seeds to run.
+    #[arg(long, value_name = "FIRST..END", default_value = "0..10000", value_parser = parse_seed_range)]
+    seeds: Range<u64>,
+    /// Runs only this seed.
+    #[arg(long, value_name = "N", overrides_with = "seeds", value_parser = clap::value_parser!(u64).range(..u64::MAX))]
+    seed: Option<u64>,
+    /// What the clients do.
+    #[arg(long, value_name = "NAME", default_value = "mixed")]
+    #[arg(value_parser = PossibleValuesParser::new(sim::workloads().map(|workload| workload.name())))]
     pub(crate) workload: String,
-    /// The settings of each run.
-    pub(crate) config: Config,
-    /// Whether no flag has set the clients, servers or faults. Only then can `simulate` require
-    /// full coverage, because other settings may make some situations unreachable.
-    pub(crate) has_default_config: bool,
-    /// Whether to print a hash of each run instead of the coverage.
-    pub(crate) prints_digests: bool,
-    /// Whether to run the remaining seeds after a failure.
+    /// Continues after a failure, and lists all failing seeds.
+    #[arg(long = "keep-going")]
     pub(crate) keeps_going: bool,
+    /// Prints every event.
+    #[arg(long)]
+    trace: bool,
+    /// Prints the digest of each run instead of the coverage.
+    #[arg(long = "digests")]
+    pub(crate) prints_digests: bool,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+/// The flags that set the clients, servers or faults.
+#[derive(Debug, Default, PartialEq, clap::Args)]
+struct Overrides {
+    /// How many clients run at a time.
+    #[arg(long, value_name = "N[..=M]", value_parser = parse_count_range)]
+    clients: Option<RangeInclusive<usize>>,
+    /// How many servers the ensemble has.
+    #[arg(long, value_name = "N[..=M]", value_parser = parse_count_range)]
+    servers: Option<RangeInclusive<usize>>,
+    /// How long faults are injected.
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    fault_phase: Option<Duration>,
+    /// The maximum number of faults.
+    #[arg(long = "faults", value_name = "N")]
+    fault_limit: Option<usize>,
+    /// Kinds of faults to leave out.
+    #[arg(long, value_name = "A,B,…", value_delimiter = ',')]
+    #[arg(value_parser = PossibleValuesParser::new(disabled_fault_names(Faults::NONE)))]
+    without: Vec<String>,
 }
 
 impl Args {
-    /// Parses a command line. Returns `None` for `--help`. An error names the wrong flag.
-    pub(crate) fn parse(mut words: impl Iterator<Item = String>) -> Result<Option<Self>, String> {
-        let mut args = Self {
-            seeds: 0..10_000,
-            workload: "mixed".to_owned(),
-            config: Config::default(),
-            has_default_config: true,
-            prints_digests: false,
-            keeps_going: false,
-        };
-        while let Some(flag) = words.next() {
-            match flag.as_str() {
-                "--help" | "-h" => return Ok(None),
-                "--trace" => args.config.trace = true,
-                "--keep-going" => args.keeps_going = true,
-                "--digests" => args.prints_digests = true,
-                _ => args.set_value(&flag, words.next().as_deref())?,
-            }
-        }
-        Ok(Some(args))
+    /// Returns the seeds to simulate, one run each.
+    pub(crate) fn seeds(&self) -> Range<u64> {
+        self.seed.map_or(self.seeds.clone(), |seed| seed..seed + 1)
     }
 
-    /// Applies a flag that takes a value.
-    fn set_value(&mut self, flag: &str, value: Option<&str>) -> Result<(), String> {
-        match flag {
-            "--seed" => self.seeds = parse_value(flag, value, parse_seed)?,
-            "--seeds" => self.seeds = parse_value(flag, value, parse_seed_range)?,
-            "--workload" => self.workload = parse_value(flag, value, parse_workload)?,
-            _ => self.set_config_value(flag, value)?,
-        }
-        Ok(())
+    /// Returns the settings of each run.
+    pub(crate) fn config(&self) -> Config {
+        let Overrides { clients, servers, fault_phase, fault_limit, without } = &self.overrides;
+        let mut config = Config::default();
+        config.clients = clients.clone().unwrap_or(config.clients);
+        config.servers = servers.clone().unwrap_or(config.servers);
+        config.fault_phase = fault_phase.unwrap_or(config.fault_phase);
+        config.fault_limit = *fault_limit;
+        config.faults = without.iter().fold(config.faults, |enabled, name| disable_fault(enabled, name));
+        config.trace = self.trace;
+        config
     }
 
-    /// Applies a flag that sets the clients, servers or faults.
-    fn set_config_value(&mut self, flag: &str, value: Option<&str>) -> Result<(), String> {
-        self.has_default_config = false;
-        let config = &mut self.config;
-        match flag {
-            "--clients" => config.clients = parse_value(flag, value, parse_count_range)?,
-            "--servers" => config.servers = parse_value(flag, value, parse_count_range)?,
-            "--fault-phase" => config.fault_phase = parse_value(flag, value, parse_seconds)?,
-            "--faults" => config.fault_limit = Some(parse_value(flag, value, parse_number)?),
-            "--without" => config.faults = parse_value(flag, value, |names| disable_faults(config.faults, names))?,
-            _ => return Err(format!("there is no flag {flag}")),
-        }
-        Ok(())
+    /// Returns whether no flag has set the clients, servers or faults. Only then can `simulate`
+    /// require full coverage, because other settings may make some situations unreachable.
+    pub(crate) fn has_default_config(&self) -> bool {
+        self.overrides == Overrides::default()
     }
 }
 
@@ -116,19 +107,13 @@ pub(crate) fn flags_for(config: &Config) -> String {
     flags
 }
 
-/// Removes faults by their comma-separated names. The simulator has two enums for them: `Refusal`
-/// for those in which servers refuse requests, such as throttling, and `Fault` for the rest.
-fn disable_faults(mut enabled: Faults, names: &str) -> Result<Faults, String> {
-    for name in names.split(',') {
-        if let Some(fault) = Fault::named(name) {
-            enabled = enabled.without(fault);
-        } else if let Some(refusal) = Refusal::named(name) {
-            enabled = enabled.without_refusal(refusal);
-        } else {
-            return Err(format!("there is no fault {name}"));
-        }
+/// Removes a fault by its name. The simulator has two enums for faults: `Refusal` for those in
+/// which servers refuse requests, such as throttling, and `Fault` for the rest.
+fn disable_fault(enabled: Faults, name: &str) -> Faults {
+    match Fault::named(name) {
+        Some(fault) => enabled.without(fault),
+        None => enabled.without_refusal(Refusal::named(name).expect("clap has checked the name")),
     }
-    Ok(enabled)
 }
 
 fn disabled_fault_names(enabled: Faults) -> Vec<&'static str> {
@@ -138,48 +123,28 @@ fn disabled_fault_names(enabled: Faults) -> Vec<&'static str> {
     faults.map(Fault::name).chain(refusals.map(Refusal::name)).collect()
 }
 
-/// Calls `parse` on a flag's value, and names the flag in any error.
-fn parse_value<T>(flag: &str, value: Option<&str>, parse: impl Fn(&str) -> Result<T, String>) -> Result<T, String> {
-    let value = value.ok_or_else(|| format!("{flag} wants a value"))?;
-    parse(value).map_err(|reason| format!("{flag} {value}: {reason}"))
-}
+type Parsed<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
-/// Parses `N` as the range `N..N + 1`, which rules out `u64::MAX`.
-fn parse_seed(text: &str) -> Result<Range<u64>, String> {
-    let seed: u64 = parse_number(text)?;
-    let end = seed.checked_add(1).ok_or("the greatest number of all is not a seed")?;
-    Ok(seed..end)
-}
-
-fn parse_seed_range(text: &str) -> Result<Range<u64>, String> {
+fn parse_seed_range(text: &str) -> Parsed<Range<u64>> {
     let (first, end) = text.split_once("..").ok_or("a range is written FIRST..END")?;
-    let seeds: Range<u64> = parse_number(first)?..parse_number(end)?;
+    let seeds: Range<u64> = first.parse()?..end.parse()?;
     if seeds.is_empty() {
-        return Err("there is no seed in this range".to_owned());
+        return Err("there is no seed in this range".into());
     }
     Ok(seeds)
 }
 
-fn parse_workload(name: &str) -> Result<String, String> {
-    sim::workload(name).ok_or("there is no such workload")?;
-    Ok(name.to_owned())
-}
-
-fn parse_seconds(text: &str) -> Result<Duration, String> {
-    Duration::try_from_secs_f64(parse_number(text)?).map_err(|error| error.to_string())
-}
-
-fn parse_number<T: FromStr>(text: &str) -> Result<T, String> {
-    text.parse().map_err(|_| format!("{text:?} is not such a number"))
+fn parse_seconds(text: &str) -> Parsed<Duration> {
+    Ok(Duration::try_from_secs_f64(text.parse()?)?)
 }
 
 /// Parses `N` or `N..=M` as a non-empty range of positive counts.
-fn parse_count_range(text: &str) -> Result<RangeInclusive<usize>, String> {
+fn parse_count_range(text: &str) -> Parsed<RangeInclusive<usize>> {
     let (min, max) = text.split_once("..=").unwrap_or((text, text));
-    let min = parse_number(min)?;
-    let max = parse_number(max)?;
+    let min = min.parse()?;
+    let max = max.parse()?;
     if min == 0 || min > max {
-        return Err("there must be one at least".to_owned());
+        return Err("there must be one at least".into());
     }
     Ok(min..=max)
 }

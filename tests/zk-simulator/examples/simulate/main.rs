@@ -17,7 +17,8 @@ mod runner;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use args::{Args, HELP};
+use args::Args;
+use clap::Parser;
 use runner::{Totals, run_in_parallel};
 use zk_simulator::sim::{self, Config, Coverage, Failure, Workload};
 
@@ -25,31 +26,22 @@ use zk_simulator::sim::{self, Config, Coverage, Failure, Workload};
 const FULL_COVERAGE_SEEDS: u64 = 2_000;
 
 fn main() -> ExitCode {
-    if std::env::args().skip(1).eq(["--list"]) {
+    let args = Args::parse();
+    if args.lists_workloads {
         sim::workloads().for_each(|workload| println!("{}", workload.name()));
         return ExitCode::SUCCESS;
     }
-    match Args::parse(std::env::args().skip(1)) {
-        Ok(Some(args)) if args.prints_digests => print_digests(&args),
-        Ok(Some(args)) => simulate(&args),
-        Ok(None) => {
-            println!("{HELP}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("simulate: {error}\n\n{HELP}");
-            ExitCode::from(2)
-        }
-    }
+    let config = args.config();
+    let workload = sim::workload(&args.workload).expect("clap has checked the name");
+    if args.prints_digests { print_digests(&args, &config, workload) } else { simulate(&args, &config, workload) }
 }
 
 /// Prints the digest (hash) of each run, in seed order. `.ci/checks/same-runs` compares these
 /// lines.
-fn print_digests(args: &Args) -> ExitCode {
-    let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
+fn print_digests(args: &Args, config: &Config, workload: &'static dyn Workload) -> ExitCode {
     let mut exit_code = ExitCode::SUCCESS;
-    for seed in args.seeds.clone() {
-        match sim::run(seed, &args.config, workload) {
+    for seed in args.seeds() {
+        match sim::run(seed, config, workload) {
             Ok(report) => println!("{} seed {seed}: {:016x}", args.workload, report.digest),
             Err(failure) => {
                 println!("{} {failure}", args.workload);
@@ -60,17 +52,16 @@ fn print_digests(args: &Args) -> ExitCode {
     exit_code
 }
 
-fn simulate(args: &Args) -> ExitCode {
-    let workload = sim::workload(&args.workload).expect("`Args::parse` checked the name");
+fn simulate(args: &Args, config: &Config, workload: &'static dyn Workload) -> ExitCode {
     let started = Instant::now();
-    let totals = run_in_parallel(args, workload);
+    let totals = run_in_parallel(args, config, workload);
     let elapsed = started.elapsed();
 
     for seed in &totals.task_panics {
         println!("FAILED: {} seed {seed}: a background task has panicked", args.workload);
     }
     if let Some(first) = totals.failures.values().next() {
-        shrink_and_print(first, &args.config, workload);
+        shrink_and_print(first, config, workload);
         if args.keeps_going {
             println!();
             print_totals(&totals, elapsed);
@@ -82,7 +73,7 @@ fn simulate(args: &Args) -> ExitCode {
     if !totals.task_panics.is_empty() {
         return ExitCode::FAILURE;
     }
-    let needs_full_coverage = args.has_default_config && totals.runs >= FULL_COVERAGE_SEEDS;
+    let needs_full_coverage = args.has_default_config() && totals.runs >= FULL_COVERAGE_SEEDS;
     check_coverage(&totals.coverage, workload, needs_full_coverage)
 }
 

@@ -9,7 +9,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zk_simulator::sim::{self, Coverage, Failure, Workload};
+use zk_simulator::sim::{self, Config, Coverage, Failure, Workload};
 
 use crate::args::Args;
 
@@ -21,19 +21,20 @@ thread_local! {
 }
 
 /// Runs the seeds until none is left. Without `--keep-going`, stops after a failure.
-pub(crate) fn run_in_parallel(args: &Args, workload: &'static dyn Workload) -> Totals {
+pub(crate) fn run_in_parallel(args: &Args, config: &Config, workload: &'static dyn Workload) -> Totals {
     record_panics();
-    let next_seed = AtomicU64::new(args.seeds.start);
+    let seeds = args.seeds();
+    let next_seed = AtomicU64::new(seeds.start);
     let totals = Mutex::new(Totals::default());
     let lock_totals = || totals.lock().unwrap_or_else(PoisonError::into_inner);
     let run_seeds = || {
         while args.keeps_going || lock_totals().failures.is_empty() {
             let seed = next_seed.fetch_add(1, Ordering::Relaxed);
-            if seed >= args.seeds.end {
+            if seed >= seeds.end {
                 return;
             }
             HAS_PANICKED.set(false);
-            match sim::run(seed, &args.config, workload) {
+            match sim::run(seed, config, workload) {
                 Ok(_) if HAS_PANICKED.get() => lock_totals().record_task_panic(seed),
                 Ok(report) => lock_totals().record_success(&report),
                 Err(failure) => lock_totals().record_failure(failure),
@@ -43,7 +44,7 @@ pub(crate) fn run_in_parallel(args: &Args, workload: &'static dyn Workload) -> T
     thread::scope(|scope| {
         let threads = thread::available_parallelism().map_or(1, usize::from);
         let workers: Vec<_> = (0..threads).map(|_| scope.spawn(run_seeds)).collect();
-        let seed_count = args.seeds.end - args.seeds.start;
+        let seed_count = seeds.end - seeds.start;
         wait_with_progress(&workers, seed_count, || lock_totals().runs);
     });
     totals.into_inner().unwrap_or_else(PoisonError::into_inner)

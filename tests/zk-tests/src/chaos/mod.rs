@@ -35,10 +35,12 @@ mod schedule;
 mod testbed;
 pub mod upgrades;
 
-use std::{env, error::Error, process::ExitCode};
+use std::{error::Error, process::ExitCode};
+
+use clap::Parser;
 
 pub use self::client_process::run_rounds_through;
-use self::plan::{HELP, Plan};
+use self::plan::Plan;
 
 /// The number of nodes that all clients read and overwrite, called *registers*.
 const REGISTERS: usize = 6;
@@ -72,11 +74,6 @@ fn try_main() -> Result<ExitCode, Box<dyn Error>> {
     if client_process::run_if_client_process()? {
         return Ok(ExitCode::SUCCESS);
     }
-    if env::args().any(|flag| flag == "--help" || flag == "-h") {
-        println!("{HELP}");
-        return Ok(ExitCode::SUCCESS);
-    }
-    let plan = Plan::parse(env::args().skip(1)).map_err(|error| format!("{error}\n\n{HELP}"))?;
-    let has_passed = run::run(&plan)?;
+    let has_passed = run::run(&Plan::parse())?;
     Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

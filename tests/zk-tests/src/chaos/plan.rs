@@ -3,106 +3,104 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use clap::{Parser, ValueEnum};
+
 use super::{client_process::Adapter, faults::Fault};
-use crate::parse_in_range;
+use crate::in_range;
 
-pub(crate) const HELP: &str = "\
-Usage: chaos [flags]
-
-  --minutes N         how long there are faults (default 10)
-  --seconds N         the same in seconds
-  --seed N            decides on faults and what clients do (default 1)
-  --servers N         how many servers, 3 to 7 (default 3)
-  --adapter NAMES     all, or some of tokio, async-std, blocking, with commas between (default all)
-  --clients N         how many clients each adapter has, 1 to 90 (default 3)
-  --rate N            reads and writes of registers a second, all together (default 600)
-  --faults-in WHERE   where faults happen: servers, clients, or all (default all); leader only deposes leaders
-  --timeout SECONDS   the timeout of sessions, 2 to 60 (default 6)
-  --out DIR           where the history and the servers' logs go after a violation (default target/chaos)
-  --injected-bug NAME a bug to enable in the client, if .ci/tools/with-injected-bugs has built it
-  --help              this text";
-
-/// The settings of a run, as [`HELP`] describes them.
+/// Runs clients against real servers under injected faults, and checks their guarantees.
+#[derive(Parser)]
+#[command(name = "chaos", args_override_self = true)]
 pub(crate) struct Plan {
-    pub(crate) duration: Duration,
+    /// How long faults are injected.
+    #[arg(long, value_name = "N", default_value_t = 10.0, value_parser = in_range::<f64>(0.1..=1_440.0))]
+    pub(crate) minutes: f64,
+    /// The same in seconds.
+    #[arg(long, value_name = "N", overrides_with = "minutes", value_parser = in_range::<f64>(5.0..=86_400.0))]
+    pub(crate) seconds: Option<f64>,
+    /// Decides the faults, and what clients do.
+    #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) seed: u64,
+    /// The number of servers, 3 to 7.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = in_range::<usize>(3..=7))]
     pub(crate) servers: usize,
-    pub(crate) adapters: Vec<Adapter>,
+    /// `all`, or a comma-separated list of `tokio`, `async-std` and `blocking`.
+    #[arg(long = "adapter", value_name = "NAMES", default_value = "all", value_parser = parse_adapters)]
+    pub(crate) adapters: Box<[Adapter]>,
+    /// The number of clients on each adapter, 1 to 90.
+    // A client id has two decimal digits for the client's number.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = in_range::<u32>(1..=90))]
     pub(crate) clients: u32,
+    /// Register reads and writes a second, of all clients together.
+    #[arg(long, value_name = "N", default_value_t = 600, value_parser = in_range::<u32>(3..=100_000))]
     pub(crate) rate: u32,
-    /// Multiplies all pauses between operations, and so also divides `rate`. No flag sets this.
-    pub(crate) pause_factor: u32,
-    pub(crate) server_faults: &'static [Fault],
-    pub(crate) has_client_faults: bool,
+    /// Where faults are injected. `leader` only deposes leaders.
+    #[arg(long, value_name = "WHERE", default_value = "all")]
+    pub(crate) faults_in: FaultsIn,
+    /// The session timeout, 2 to 60.
+    #[arg(long = "timeout", value_name = "SECONDS", default_value = "6", value_parser = parse_session_timeout)]
     pub(crate) session_timeout: Duration,
+    /// Where the history and the servers' logs are saved after a violation.
+    #[arg(long, value_name = "DIR", default_value = "target/chaos")]
+    pub(crate) out: PathBuf,
+    /// A bug to enable in the client, if `.ci/tools/with-injected-bugs` has built it.
+    #[arg(long, value_name = "NAME", value_parser = parse_injected_bug)]
+    pub(crate) injected_bug: Option<String>,
+    /// Multiplies all pauses between operations, and so also divides `rate`.
+    #[arg(skip = 1_u32)]
+    pub(crate) pause_factor: u32,
     /// Whether clients also run [rounds](super::history::Call::Round) of every recipe. No flag sets
     /// this, because some calls of a round trust `sync`, which a deposed leader breaks.
+    #[arg(skip)]
     pub(crate) has_rounds: bool,
-    pub(crate) out: PathBuf,
-    pub(crate) injected_bug: Option<String>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(crate) enum FaultsIn {
+    Servers,
+    Clients,
+    Leader,
+    All,
 }
 
 impl Default for Plan {
     fn default() -> Self {
-        Self {
-            duration: Duration::from_mins(10),
-            seed: 1,
-            servers: 3,
-            adapters: Adapter::ALL.to_vec(),
-            clients: 3,
-            rate: 600,
-            pause_factor: 1,
-            server_faults: &Fault::SERVER_FAULTS,
-            has_client_faults: true,
-            session_timeout: Duration::from_secs(6),
-            has_rounds: false,
-            out: PathBuf::from("target/chaos"),
-            injected_bug: None,
-        }
+        Self::parse_from(["chaos"])
     }
 }
 
 impl Plan {
-    /// Parses flags. The error names the wrong one.
-    pub(crate) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut plan = Self::default();
-        while let Some(flag) = args.next() {
-            let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;
-            plan.set(&flag, &value).map_err(|error| format!("{flag}: {error}"))?;
-        }
-        Ok(plan)
+    /// Returns how long faults are injected.
+    pub(crate) fn duration(&self) -> Duration {
+        Duration::from_secs_f64(self.seconds.unwrap_or(self.minutes * 60.0))
     }
 
-    fn set(&mut self, flag: &str, value: &str) -> Result<(), String> {
-        match flag {
-            "--minutes" => self.duration = Duration::from_secs_f64(parse_in_range(value, 0.1, 1_440.0)? * 60.0),
-            "--seconds" => self.duration = Duration::from_secs_f64(parse_in_range(value, 5.0, 86_400.0)?),
-            "--seed" => self.seed = parse_in_range(value, 0, u64::MAX)?,
-            "--servers" => self.servers = parse_in_range(value, 3, 7)?,
-            "--adapter" if value == "all" => self.adapters = Adapter::ALL.to_vec(),
-            "--adapter" => self.adapters = value.split(',').map(adapter).collect::<Result<_, _>>()?,
-            // A client id has two decimal digits for the client's number.
-            "--clients" => self.clients = parse_in_range(value, 1, 90)?,
-            "--rate" => self.rate = parse_in_range(value, 3, 100_000)?,
-            "--faults-in" => {
-                self.server_faults = match value {
-                    "servers" | "all" => &Fault::SERVER_FAULTS,
-                    "leader" => &[Fault::LeaderDeposed],
-                    "clients" => &[],
-                    _ => return Err("expected servers, clients, leader, or all".to_owned()),
-                };
-                self.has_client_faults = matches!(value, "clients" | "all");
-            }
-            "--timeout" => self.session_timeout = Duration::from_secs_f64(parse_in_range(value, 2.0, 60.0)?),
-            "--out" => self.out = PathBuf::from(value),
-            "--injected-bug" if cfg!(zk_broken) => self.injected_bug = Some(value.to_owned()),
-            "--injected-bug" => {
-                return Err("the client has no injected bugs: build it by .ci/tools/with-injected-bugs".to_owned());
-            }
-            _ => return Err("there is no such flag".to_owned()),
+    pub(crate) fn server_faults(&self) -> &'static [Fault] {
+        match self.faults_in {
+            FaultsIn::Servers | FaultsIn::All => &Fault::SERVER_FAULTS,
+            FaultsIn::Leader => &[Fault::LeaderDeposed],
+            FaultsIn::Clients => &[],
         }
-        Ok(())
     }
+
+    pub(crate) fn has_client_faults(&self) -> bool {
+        matches!(self.faults_in, FaultsIn::Clients | FaultsIn::All)
+    }
+}
+
+fn parse_session_timeout(seconds: &str) -> Result<Duration, String> {
+    in_range(2.0..=60.0)(seconds).map(Duration::from_secs_f64)
+}
+
+fn parse_injected_bug(name: &str) -> Result<String, &'static str> {
+    if !cfg!(zk_broken) {
+        return Err("the client has no injected bugs: build it with .ci/tools/with-injected-bugs");
+    }
+    Ok(name.to_owned())
+}
+
+fn parse_adapters(names: &str) -> Result<Box<[Adapter]>, String> {
+    if names == "all" { Ok(Adapter::ALL.into()) } else { names.split(',').map(adapter).collect() }
 }
 
 fn adapter(name: &str) -> Result<Adapter, String> {

@@ -169,10 +169,12 @@ fn run_clients(
         let process_owner = ProcessOwner::spawn(scope, plan, testbed, schedule, startup_ended_sender);
         let server_faults = scope.spawn(move || {
             _ = startup_ended.recv();
-            if plan.server_faults.is_empty() {
+            if plan.server_faults().is_empty() {
                 return Ok(());
             }
-            schedule.cause_server_faults(testbed, plan.server_faults, plan.seed).inspect_err(|_| schedule.mark_failed())
+            schedule
+                .cause_server_faults(testbed, plan.server_faults(), plan.seed)
+                .inspect_err(|_| schedule.mark_failed())
         });
 
         violations.extend(wait_for_end_of_run(plan, testbed, schedule));
@@ -187,7 +189,7 @@ fn run_clients(
 }
 
 fn inject_client_faults(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> io::Result<()> {
-    if !plan.has_client_faults {
+    if !plan.has_client_faults() {
         return Ok(());
     }
     // Use another seed than the server faults.
@@ -198,7 +200,7 @@ fn inject_client_faults(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule
 /// Waits until the time is up, a fault-injecting thread fails, or a client process ends by itself.
 /// Only the last is a violation.
 fn wait_for_end_of_run(plan: &Plan, testbed: &Testbed, schedule: &FaultSchedule) -> Option<Violation> {
-    let end = Instant::now() + plan.duration;
+    let end = Instant::now() + plan.duration();
     while Instant::now() < end && !schedule.has_failed() {
         thread::sleep(Duration::from_millis(100));
         if let Some(violation) = check_processes_alive(testbed) {

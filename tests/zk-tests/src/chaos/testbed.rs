@@ -172,7 +172,7 @@ impl ClientProcess {
             pause_factor: plan.pause_factor,
             writes: Writes::Default,
             has_rounds: plan.has_rounds,
-            has_idle_holders: plan.server_faults.contains(&Fault::LeaderDeposed) && !plan.has_rounds,
+            has_idle_holders: plan.server_faults().contains(&Fault::LeaderDeposed) && !plan.has_rounds,
             injected_bug: plan.injected_bug.clone(),
         };
         let child = Mutex::new(None);

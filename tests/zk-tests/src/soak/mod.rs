@@ -17,23 +17,34 @@ mod rounds;
 mod scenarios;
 mod trend;
 
-use std::{env, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
-use crate::parse_in_range;
+use clap::{Parser, ValueEnum};
 
-const USAGE: &str = "usage: soak [--minutes N | --seconds N] [--round SECONDS] [--real] [--leak memory|client]";
+use crate::in_range;
 
+/// Creates and drops clients, and checks that the resource use does not grow.
+#[derive(Parser)]
+#[command(name = "soak", args_override_self = true)]
 struct Args {
-    duration: Duration,
+    /// How long the test runs.
+    #[arg(long, value_name = "N", default_value_t = 30, value_parser = in_range::<u64>(1..=1_000_000))]
+    minutes: u64,
+    /// The same in seconds.
+    #[arg(long, value_name = "N", overrides_with = "minutes", value_parser = parse_seconds)]
+    seconds: Option<Duration>,
     /// How long each round creates and drops clients.
+    #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = parse_seconds)]
     round: Duration,
-    /// Whether to use a real ZooKeeper instead of the in-memory server.
+    /// Uses a real ZooKeeper instead of the in-memory server.
+    #[arg(long)]
     real: bool,
+    /// A deliberate leak, to test that it is noticed.
+    #[arg(long)]
     leak: Option<Leak>,
 }
 
-/// A deliberate leak, to test that it is noticed.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, ValueEnum)]
 enum Leak {
     /// 256 KiB in each round.
     Memory,
@@ -42,37 +53,19 @@ enum Leak {
 }
 
 impl Args {
-    fn from_env() -> Result<Self, String> {
-        let mut words = env::args().skip(1).peekable();
-        let mut args =
-            Self { duration: Duration::from_mins(30), round: Duration::from_secs(5), real: false, leak: None };
-        let number = |value: &str| parse_in_range(value, 1_u64, 1_000_000);
-        while let Some(flag) = words.next() {
-            let value = words.next_if(|word| !word.starts_with("--")).unwrap_or_default();
-            match (flag.as_str(), value.as_str()) {
-                ("--minutes", value) => args.duration = Duration::from_secs(number(value)? * 60),
-                ("--seconds", value) => args.duration = Duration::from_secs(number(value)?),
-                ("--round", value) => args.round = Duration::from_secs(number(value)?),
-                ("--real", "") => args.real = true,
-                ("--leak", "memory") => args.leak = Some(Leak::Memory),
-                ("--leak", "client") => args.leak = Some(Leak::Client),
-                _ => return Err(format!("unknown flag: {flag} {value}")),
-            }
-        }
-        Ok(args)
+    fn duration(&self) -> Duration {
+        self.seconds.unwrap_or(Duration::from_mins(self.minutes))
     }
+}
+
+fn parse_seconds(text: &str) -> Result<Duration, String> {
+    in_range(1..=1_000_000)(text).map(Duration::from_secs)
 }
 
 /// Runs with the command-line arguments, and returns the exit code. `allocated`
 /// returns how many bytes the process has allocated, which only its global allocator knows.
 pub fn main(allocated: fn() -> usize) -> ExitCode {
-    let args = match Args::from_env() {
-        Ok(args) => args,
-        Err(error) => {
-            eprintln!("soak: {error}\n{USAGE}");
-            return ExitCode::from(2);
-        }
-    };
+    let args = Args::parse();
     let trends = trend::trends(&rounds::run(&args, allocated));
     trends.iter().for_each(|trend| println!("{trend}"));
     if trends.iter().all(|trend| trend.is_flat()) { ExitCode::SUCCESS } else { ExitCode::FAILURE }

@@ -42,13 +42,13 @@ pub(super) fn run(args: &Args, allocated_bytes: fn() -> usize) -> Vec<Sample> {
     let completed: [AtomicU64; SCENARIOS.len()] = array::from_fn(|_| AtomicU64::new(0));
     // Allocate up front, because a growing vector would look like a leak. A round takes at least a
     // second, so one slot per second is enough.
-    let mut samples = Vec::with_capacity(usize::try_from(args.duration.as_secs()).unwrap_or(0) + 1);
+    let mut samples = Vec::with_capacity(usize::try_from(args.duration().as_secs()).unwrap_or(0) + 1);
     let mut leaked_memory = Vec::new();
     let mut leaked_clients = Vec::new();
     let tokio = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
 
     let start = Instant::now();
-    while start.elapsed() < args.duration {
+    while start.elapsed() < args.duration() {
         let context = SoakContext {
             servers: address.to_string(),
             proxy: &proxy,

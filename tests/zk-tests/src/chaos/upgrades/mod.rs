@@ -23,9 +23,11 @@ mod route;
 mod steps;
 mod trees;
 
-use std::{env, error::Error, process::ExitCode};
+use std::{error::Error, process::ExitCode};
 
-use self::route::{HELP, Route};
+use clap::Parser;
+
+use self::route::Route;
 use super::client_process;
 
 /// Runs with the command-line arguments, and returns the exit code.
@@ -40,10 +42,7 @@ fn try_main() -> Result<ExitCode, Box<dyn Error>> {
     if client_process::run_if_client_process()? {
         return Ok(ExitCode::SUCCESS);
     }
-    if env::args().any(|flag| flag == "--help" || flag == "-h") {
-        println!("{HELP}");
-        return Ok(ExitCode::SUCCESS);
-    }
-    let route = Route::parse(env::args().skip(1)).map_err(|error| format!("{error}\n\n{HELP}"))?;
+    let route = Route::parse();
+    route.validate()?;
     Ok(if steps::run(&route)? { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

@@ -1,82 +1,54 @@
 //! The versions that an ensemble goes through, the order of its servers, and the flags for both.
 
-use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
+use clap::{ArgAction, Parser, ValueEnum};
+
 use crate::chaos::client_process::Writes;
-use crate::parse_in_range;
 
-pub(super) const HELP: &str = "\
-Usage: upgrades --route VERSIONS [flags]
+/// Upgrades and rolls back a real ensemble while clients use it.
+#[derive(Parser)]
+#[command(name = "upgrades", args_override_self = true)]
+pub(super) struct Route {
+    /// At least two comma-separated versions, such as 3.8.0,3.9.4,3.8.0.
+    #[arg(long = "route", required = true, value_delimiter = ',', action = ArgAction::Set)]
+    pub(super) versions: Vec<String>,
+    /// Where a version is, unless it is the installed one. May be repeated.
+    #[arg(long = "class-path", value_name = "VERSION=PATH", value_parser = parse_class_path)]
+    class_paths: Vec<(String, String)>,
+    /// When the leader is restarted.
+    #[arg(long = "leader", value_name = "WHEN", default_value = "last")]
+    leader_turn: LeaderTurn,
+    /// Decides what clients do.
+    #[arg(long, value_name = "N", default_value_t = 1)]
+    pub(super) seed: u64,
+    /// Where the history and the servers' logs are saved after a violation.
+    #[arg(long, value_name = "DIR", default_value = "target/upgrades")]
+    pub(super) out: PathBuf,
+}
 
-  --route VERSIONS            at least two versions, with commas between, such as 3.8.0,3.9.4,3.8.0
-  --class-path VERSION=PATH   where a version is, unless it is the installed one; may be repeated
-  --leader WHEN               when the leader is restarted: first or last (default last)
-  --seed N                    decides what clients do (default 1)
-  --out DIR                   where the history and the servers' logs go after a violation (default target/upgrades)
-  --help                      this text";
-
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum LeaderTurn {
     First,
     Last,
 }
 
-/// The settings of a run, as [`HELP`] describes them.
-pub(super) struct Route {
-    pub(super) versions: Vec<String>,
-    class_paths: BTreeMap<String, String>,
-    leader_turn: LeaderTurn,
-    pub(super) seed: u64,
-    pub(super) out: PathBuf,
-}
-
 impl Route {
-    /// Parses flags. The error names the wrong one.
-    pub(super) fn parse(mut args: impl Iterator<Item = String>) -> Result<Self, String> {
-        let mut route = Self {
-            versions: Vec::new(),
-            class_paths: BTreeMap::new(),
-            leader_turn: LeaderTurn::Last,
-            seed: 1,
-            out: PathBuf::from("target/upgrades"),
-        };
-        while let Some(flag) = args.next() {
-            let value = args.next().ok_or_else(|| format!("{flag} needs a value"))?;
-            route.set(&flag, &value).map_err(|error| format!("{flag}: {error}"))?;
+    /// Checks that an ensemble can follow this route.
+    pub(super) fn validate(&self) -> Result<(), &'static str> {
+        if self.versions.len() < 2 {
+            return Err("--route needs at least two versions");
         }
-        if route.versions.len() < 2 {
-            return Err("--route needs at least two versions".to_owned());
-        }
-        if route.writes_from(0) == Writes::CompatibleWith34 && !is_3_4(&route.versions[0]) {
-            return Err(
-                "--route must begin with 3.4 to contain it, because 3.4 reads no later configuration".to_owned()
-            );
-        }
-        Ok(route)
-    }
-
-    fn set(&mut self, flag: &str, value: &str) -> Result<(), String> {
-        match flag {
-            "--route" => self.versions = value.split(',').map(str::to_owned).collect(),
-            "--class-path" => {
-                let (version, path) = value.split_once('=').ok_or("expected VERSION=PATH")?;
-                self.class_paths.insert(version.to_owned(), path.to_owned());
-            }
-            "--leader" if value == "first" => self.leader_turn = LeaderTurn::First,
-            "--leader" if value == "last" => self.leader_turn = LeaderTurn::Last,
-            "--leader" => return Err("expected first or last".to_owned()),
-            "--seed" => self.seed = parse_in_range(value, 0, u64::MAX)?,
-            "--out" => self.out = PathBuf::from(value),
-            _ => return Err("there is no such flag".to_owned()),
+        if self.writes_from(0) == Writes::CompatibleWith34 && !is_3_4(&self.versions[0]) {
+            return Err("--route must begin with 3.4 to contain it, because 3.4 reads no later configuration");
         }
         Ok(())
     }
 
     /// Returns the class path of a version, or `None` for the installed one.
     pub(super) fn class_path(&self, version: &str) -> Option<&OsStr> {
-        self.class_paths.get(version).map(OsStr::new)
+        self.class_paths.iter().rfind(|(name, _)| name == version).map(|(_, path)| OsStr::new(path))
     }
 
     /// Returns what clients may write once all servers run the version at this index. They stay
@@ -93,6 +65,11 @@ impl Route {
     }
 }
 
+fn parse_class_path(text: &str) -> Result<(String, String), &'static str> {
+    let (version, path) = text.split_once('=').ok_or("expected VERSION=PATH")?;
+    Ok((version.to_owned(), path.to_owned()))
+}
+
 fn is_3_4(version: &str) -> bool {
     version.starts_with("3.4.")
 }
@@ -102,7 +79,9 @@ mod tests {
     use super::*;
 
     fn route(flags: &str) -> Route {
-        Route::parse(flags.split(' ').map(str::to_owned)).unwrap()
+        let route = Route::try_parse_from(["upgrades"].into_iter().chain(flags.split(' '))).unwrap();
+        route.validate().unwrap();
+        route
     }
 
     #[test]

@@ -33,7 +33,7 @@ pub(super) fn run(route: &Route) -> io::Result<bool> {
         seed: route.seed,
         // Servers cannot tell adapters apart. Two processes are enough to keep one on the restarted
         // server, and a round needs two clients.
-        adapters: vec![Adapter::Tokio, Adapter::AsyncStd],
+        adapters: [Adapter::Tokio, Adapter::AsyncStd].into(),
         clients: 2,
         rate: 80,
         // The rounds make most of the load.
