@@ -2,67 +2,64 @@
 //!
 //! Workloads marked "real servers only" need ZooKeeper, and cannot run against `bench-server`.
 
-use std::{env, process::exit};
+use std::{fmt, process::exit};
 
-/// Defines [`Workload`] from a list of variants and their command-line names.
-macro_rules! workloads {
-    ($($(#[doc = $doc:literal])* $name:ident = $text:literal,)*) => {
-        /// A workload.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Workload {
-            $($(#[doc = $doc])* $name,)*
-        }
+use clap::{Parser, ValueEnum};
 
-        impl Workload {
-            /// All workloads.
-            pub const ALL: &[Self] = &[$(Self::$name),*];
-
-            /// Returns the argument that selects this workload. The names must not change, because
-            /// the script `bench/beside` also runs the programs of earlier commits.
-            pub fn name(self) -> &'static str {
-                match self { $(Self::$name => $text,)* }
-            }
-        }
-    };
-}
-
-workloads! {
+/// A workload. It displays as the argument that selects it.
+///
+/// These arguments must not change, because the script `bench/beside` also runs the programs of
+/// earlier commits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Workload {
     /// One read of 100 bytes at a time.
-    OneByOne = "w1",
+    #[value(name = "w1")]
+    OneByOne,
     /// A thousand reads of different nodes of 100 bytes in flight on one session.
-    Reads = "w2",
+    #[value(name = "w2")]
+    Reads,
     /// A thousand writes of 100 bytes in flight on one session.
-    Writes = "w3",
+    #[value(name = "w3")]
+    Writes,
     /// 256 tasks or threads that each read one by one, on one session.
-    Tasks = "w4",
-    /// As [`Tasks`](Self::Tasks), but a tenth of the calls are writes.
-    Mix = "mix",
-    /// As [`Tasks`](Self::Tasks), but the callers of async clients are threads too.
-    Threads = "threads",
+    #[value(name = "w4")]
+    Tasks,
+    /// As `w4`, but a tenth of the calls are writes.
+    Mix,
+    /// As `w4`, but the callers of async clients are threads too.
+    Threads,
     /// Reads of 512 kB, 8 in flight. Each payload is dropped when it has arrived.
-    LargeReads = "w5",
+    #[value(name = "w5")]
+    LargeReads,
     /// Writes of 512 kB, 8 in flight.
-    LargeWrites = "w5-writes",
+    #[value(name = "w5-writes")]
+    LargeWrites,
     /// Sets one-shot watches, each on a different path, and then fires them all.
-    Watches = "w6",
+    #[value(name = "w6")]
+    Watches,
     /// Idle sessions in one process.
-    Idle = "w7",
+    #[value(name = "w7")]
+    Idle,
     /// Watches that are set again after the server has closed the connection.
-    Rewatch = "w8",
-    /// [`Reads`](Self::Reads) over TLS.
-    TlsReads = "w9-reads",
-    /// [`LargeReads`](Self::LargeReads) over TLS.
-    TlsLargeReads = "w9-big",
-    /// [`LargeWrites`](Self::LargeWrites) over TLS.
-    TlsLargeWrites = "w9-big-writes",
+    #[value(name = "w8")]
+    Rewatch,
+    /// `w2` over TLS.
+    #[value(name = "w9-reads")]
+    TlsReads,
+    /// `w5` over TLS.
+    #[value(name = "w9-big")]
+    TlsLargeReads,
+    /// `w5-writes` over TLS.
+    #[value(name = "w9-big-writes")]
+    TlsLargeWrites,
     /// Loads a tree of small nodes into a cache. Real servers only.
-    Tree = "tree",
+    Tree,
     /// A thousand reads of different nodes in flight, single and batched. Real servers only.
-    Bundles = "bundles",
+    Bundles,
     /// Small nodes that are created and deleted. Real servers only.
-    Bulk = "bulk",
+    Bulk,
     /// Reads that are sent at once, after an idle second. Real servers only.
-    Burst = "burst",
+    Burst,
 }
 
 impl Workload {
@@ -82,38 +79,32 @@ impl Workload {
     }
 }
 
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.to_possible_value().expect("no workload is skipped").get_name())
+    }
+}
+
 /// The arguments of a client.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Parser)]
 pub struct Args {
     /// The workload to measure.
     pub workload: Workload,
     /// The address of the server.
+    #[arg(value_name = "HOST:PORT")]
     pub server: String,
     /// How many operations to measure; for some workloads, how many watches or sessions.
     pub operations: usize,
     /// The variant of the program, such as `ct` or `mt` for tokio's current-thread or multi-thread
     /// runtime. Empty if the program has no variants.
+    #[arg(default_value = "")]
     pub flavour: String,
 }
 
 impl Args {
     /// Parses the command line. Ends the program if it is invalid.
     pub fn from_command_line() -> Self {
-        let args: Vec<String> = env::args().skip(1).collect();
-        let parse = || {
-            let [name, server, operations, flavour @ ..] = &args[..] else { return None };
-            Some(Self {
-                workload: *Workload::ALL.iter().find(|workload| workload.name() == name)?,
-                server: server.clone(),
-                operations: operations.parse().ok()?,
-                flavour: flavour.first().cloned().unwrap_or_default(),
-            })
-        };
-        parse().unwrap_or_else(|| {
-            let names: Vec<_> = Workload::ALL.iter().map(|workload| workload.name()).collect();
-            eprintln!("usage: CLIENT {} HOST:PORT OPERATIONS [FLAVOUR]", names.join("|"));
-            exit(2)
-        })
+        Self::parse()
     }
 
     /// Returns the number of operations before the measurement. Workloads with slow operations get
@@ -128,7 +119,7 @@ impl Args {
 
     /// Ends the program, because this client does not support the workload.
     pub fn exit_unsupported(&self) -> ! {
-        eprintln!("this client does not know how to do {}", self.workload.name());
+        eprintln!("this client does not know how to do {}", self.workload);
         exit(3)
     }
 }

@@ -4,6 +4,7 @@ use bench_harness::Workload::{
     self, Bulk, Bundles, Burst, Idle, LargeReads, LargeWrites, Mix, OneByOne, Reads, Rewatch, Tasks, TlsLargeReads,
     TlsLargeWrites, TlsReads, Tree, Watches, Writes,
 };
+use clap::ValueEnum;
 
 use crate::{
     Result,
@@ -110,7 +111,7 @@ impl Candidate {
 /// current-thread and multi-thread runtimes. `main` is the multi-thread runtime with the caller on
 /// the main thread.
 fn candidates() -> Vec<Candidate> {
-    let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, Workload::ALL);
+    let zk_tokio = Candidate::rust("zk-tokio", Speed::Fast, Workload::value_variants());
     let zookeeper_client = Candidate::rust("zookeeper-client", Speed::Medium, BASIC).and(MANY_NODES).and(CALLERS);
     let tokio_zookeeper = Candidate::rust("tokio-zookeeper", Speed::Medium, BASIC).and(&[Burst]).and(CALLERS);
     let zookeeper_async = Candidate::rust("zookeeper-async", Speed::Medium, BASIC).and(&[Burst]).and(CALLERS);

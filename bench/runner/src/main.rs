@@ -1,16 +1,5 @@
 //! Runs the benchmark's client programs, and reports the results. `bench/run` builds them first.
-//!
-//! | argument | effect |
-//! |---|---|
-//! | `--rounds N` | measures each client N times |
-//! | `--workloads latency,reads` | selects workloads |
-//! | `--clients baseline,zk-tokio-ct` | selects clients |
-//! | `--against CLIENT` | reports each round's ratio to this client and to the best peer, in separate files |
-//! | `--out FOLDER` | writes the results there |
-//! | `--scale X` | multiplies the number of operations, for example by 0.1 |
-//! | `--real` | uses a real ZooKeeper instead of `bench-server` |
-//! | `--draw` | renders the saved results again, and measures nothing |
-//! | `--fleet-size N` | sets the number of clients in the workload `fleet` |
+//! `bench/run --help` lists the arguments.
 
 mod clients;
 mod contention;
@@ -29,12 +18,14 @@ mod table;
 
 use std::{error::Error, fs, path::Path, process::Command, thread};
 
+use clap::Parser;
+
 use crate::{contention::cases::Case, options::Options, plan::Plan, results::Results};
 
 type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 
 fn main() -> Result<()> {
-    let options = Options::from_args()?;
+    let options = Options::parse();
     let plans = plan::selected(&options)?;
     if let Some(reference) = &options.against {
         return update_ratios(plans, reference, &options);

@@ -1,72 +1,55 @@
 //! The arguments of the runner.
 
-use std::{env, num::NonZeroUsize, path::PathBuf};
+use std::path::{Path, PathBuf};
 
-use crate::Result;
+use clap::{ArgAction, Parser, builder::RangedU64ValueParser};
 
+const DEFAULT_OUT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../results");
+
+/// Runs the benchmark's client programs, and reports the results.
+#[derive(Parser)]
+#[command(bin_name = "bench/run", args_override_self = true)]
 pub(crate) struct Options {
+    /// Measures each client N times.
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = positive())]
     pub(crate) rounds: usize,
-    /// The selected workloads, or empty for all.
+    /// Selects workloads, such as `latency,reads`. The default is all.
+    #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub(crate) workloads: Vec<String>,
-    /// The selected clients, or empty for all.
+    /// Selects clients, such as `baseline,zk-tokio-ct`. The default is all.
+    #[arg(long, value_delimiter = ',', action = ArgAction::Set)]
     pub(crate) clients: Vec<String>,
-    /// The client by whose figures those of the others are divided, round by round.
+    /// Reports each round's ratio to this client and to the best peer, in separate files.
+    #[arg(long, value_name = "CLIENT")]
     pub(crate) against: Option<String>,
     /// The folder for the results.
+    #[arg(long, value_name = "FOLDER", default_value = DEFAULT_OUT)]
     pub(crate) out: PathBuf,
-    /// A factor for the number of operations.
+    /// Multiplies the number of operations, for example by 0.1.
+    #[arg(long, value_name = "X", default_value_t = 1.0)]
     pub(crate) scale: f64,
     /// The number of clients in the workload `fleet`.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = positive())]
     pub(crate) fleet_size: usize,
-    /// Whether to use a real ZooKeeper instead of `bench-server`.
+    /// Uses a real ZooKeeper instead of `bench-server`.
+    #[arg(long = "real")]
     pub(crate) uses_real_server: bool,
-    /// Whether to render the saved results without measuring.
+    /// Renders the saved results again, and measures nothing.
+    #[arg(long = "draw")]
     pub(crate) only_draws: bool,
 }
 
 impl Options {
-    pub(crate) fn from_args() -> Result<Self> {
-        let mut options = Self {
-            rounds: 5,
-            workloads: Vec::new(),
-            clients: Vec::new(),
-            against: None,
-            out: default_out(),
-            scale: 1.0,
-            fleet_size: 100,
-            uses_real_server: false,
-            only_draws: false,
-        };
-        let mut args = env::args().skip(1);
-        while let Some(name) = args.next() {
-            let mut value = || args.next().ok_or(format!("{name} wants a value"));
-            let list = |text: String| text.split(',').map(str::to_owned).collect();
-            match name.as_str() {
-                "--rounds" => options.rounds = value()?.parse::<NonZeroUsize>()?.get(),
-                "--workloads" => options.workloads = list(value()?),
-                "--clients" => options.clients = list(value()?),
-                "--against" => options.against = Some(value()?),
-                "--out" => options.out = value()?.into(),
-                "--scale" => options.scale = value()?.parse()?,
-                "--fleet-size" => options.fleet_size = value()?.parse::<NonZeroUsize>()?.get(),
-                "--real" => options.uses_real_server = true,
-                "--draw" => options.only_draws = true,
-                _ => return Err(format!("what is {name}?").into()),
-            }
-        }
-        Ok(options)
-    }
-
     pub(crate) fn selects_client(&self, client: &str) -> bool {
         self.clients.is_empty() || self.clients.iter().chain(&self.against).any(|name| name == client)
     }
 
     /// Returns whether `out` is `bench/results`, so that a run replaces the repository's results.
     pub(crate) fn has_default_out(&self) -> bool {
-        self.out == default_out()
+        self.out == Path::new(DEFAULT_OUT)
     }
 }
 
-fn default_out() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../results")
+fn positive() -> RangedU64ValueParser<usize> {
+    RangedU64ValueParser::new().range(1..)
 }

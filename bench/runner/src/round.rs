@@ -113,7 +113,7 @@ fn client_command(plan: &Plan, client: &Client, server: &Server, operations: usi
     };
     let mut command = Command::new("timeout");
     command.args([TIMEOUT_SECS, "taskset", "-c", cores]).args(&client.program);
-    command.args([plan.workload.name(), &server.address(plan.workload), &operations.to_string()]);
+    command.args([plan.workload.to_string(), server.address(plan.workload), operations.to_string()]);
     // The flavour selects a variant of a program that has several.
     if !client.flavour.is_empty() {
         command.arg(client.flavour);
