@@ -23,8 +23,8 @@
 //!
 //! # A late write
 //!
-//! A lost write *lands late* if the servers apply it after that check. This takes a stalled server
-//! and an *abandoned handshake*:
+//! A lost write *lands late* if the servers apply it after that check. This requires a stalled
+//! server and an *abandoned handshake*:
 //!
 //! 1. The client sends `create /a` to server A, which has stalled. The client drops the connection.
 //! 2. The client connects to A again and sends a handshake. It gets no answer, and abandons it.
@@ -34,14 +34,15 @@
 //!    leader accepts the old create, and `/a` appears.
 //!
 //! The session [detects](crate::session::late_writes) abandoned handshakes. A lost
-//! write may be late only if the client has abandoned a handshake after losing it. Such a write can
-//! land until its *landing deadline*: 40 s after the loss, by default. That is four times the usual
-//! `syncLimit`, after which the leader drops a stalled follower.
+//! write can land late only if the client abandoned a handshake after the loss, and only until its
+//! *landing deadline*. By default, that is 40 s after the loss. The leader drops a stalled follower
+//! after `syncLimit`, and 40 s is four times its usual value.
 //!
 //! # Sending a write
 //!
-//! Send it through [`with_late_write_tracker`], so that no `?` can skip the handling of a late
-//! copy. Then make that copy harmless with a method of the [`LateWriteTracker`]:
+//! A stalled server may still hold the original of a write that the client resends or gives up: the
+//! *late copy*. Send each write through [`with_late_write_tracker`], so that no `?` can skip the
+//! code that handles this copy. In that code, call a method of the [`LateWriteTracker`]:
 //!
 //! | method | for | what it does if the write may be late | cost |
 //! |---|---|---|---|
@@ -52,7 +53,7 @@
 //!
 //! `session::for_recipes::receipts` explains receipts.
 //!
-//! These helpers cover common cases from start to end:
+//! These helpers implement the common cases:
 //!
 //! * [`write_or_find`] creates a node, and searches for it after a lost reply.
 //! * [`write()`] resends a write with the same expected versions.
