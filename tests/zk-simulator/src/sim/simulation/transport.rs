@@ -121,8 +121,16 @@ impl Simulation {
         // (`wants_close`). In both cases, pick FIN or RST at random, as clients must handle either.
         if self.ensemble.wants_drop(endpoint) || self.ensemble.wants_close(endpoint) {
             self.ensemble.handle_disconnected(endpoint);
-            let close = if self.rng.once_in(4) { Close::Reset } else { Close::Fin };
+            let close = if self.rng.once_in(4) && self.may_reset(id) { Close::Reset } else { Close::Fin };
             self.net.borrow_mut().close_by_server(id, close);
         }
+    }
+
+    /// Returns whether a server may close a connection with a reset.
+    ///
+    /// A reset during the handshake discards the response that reports an expiry. That is a fault:
+    /// ZooKeeper has read all input by then and disables `SO_LINGER`, so it closes with a FIN.
+    fn may_reset(&self, id: u32) -> bool {
+        !self.have_faults_ended || !self.net.borrow().checker.awaits_connect_response(id)
     }
 }

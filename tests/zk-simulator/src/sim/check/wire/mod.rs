@@ -407,6 +407,11 @@ impl WireChecker {
         self.clients.throttled_set_watches.contains(&process)
     }
 
+    /// Returns whether the client has written its connect request, but not read the response.
+    pub(crate) fn awaits_connect_response(&self, id: u32) -> bool {
+        self.connections.get(&id).is_some_and(|connection| matches!(connection.stage, Stage::Connecting(_)))
+    }
+
     /// Records that bytes have reached a server. Any bytes count as a heartbeat of the session.
     pub(crate) fn record_heartbeat(&mut self, id: u32, server: usize, now: Instant) {
         if let Some(ConnectionChecker { stage: Stage::Open(session), .. }) = self.connections.get(&id) {
