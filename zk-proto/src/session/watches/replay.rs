@@ -20,7 +20,7 @@ use core::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{
-    PathKey, Registry, Stage, WireMode,
+    PathKey, Registry, Stage, WatchId, WireMode,
     lists::{KindSet, List, PERSISTENT_LISTS, can_carry, persistent_kinds},
 };
 use crate::{
@@ -30,6 +30,7 @@ use crate::{
     request::WatchKind,
     session::{
         Session,
+        event::{Event, WatchGap},
         frames::{self, xid},
         link::phase::{Phase, Ready, SendState},
         requests::{
@@ -431,6 +432,22 @@ impl<T, W: Clone> Session<T, W> {
         }
     }
 
+    /// Queues a `Resync` event if `id` is a persistent watch that the server has just set, and a
+    /// throttled replay has yet to be resent.
+    ///
+    /// The resent frames ignore the new watch. Their one-shot watches can fire for changes that it
+    /// has already reported. Before 3.9, they also replace it until the shared paths are replayed.
+    pub(in crate::session) fn resync_if_replay_is_throttled(&mut self, id: WatchId) {
+        if !matches!(&self.phase, Phase::Ready(ready) if ready.has_replay_to_resend()) {
+            return;
+        }
+        let watch = self.watches.existing().and_then(|registry| registry.slots.get(id));
+        if let Some(watch) = watch.filter(|watch| watch.is_confirmed_persistent()) {
+            self.stats.watch_events += 1;
+            self.events.push_back(Event::Watch { watch: watch.handle.clone(), event: Err(WatchGap::Resync) });
+        }
+    }
+
     /// Ends the back-off if it is due. Once nothing is in flight, the throttled frames go first.
     pub(in crate::session) fn retry_replay_if_due(&mut self) {
         let Phase::Ready(ready) = &mut self.phase else { return };
@@ -464,6 +481,12 @@ impl<T, W: Clone> Session<T, W> {
 }
 
 impl<T> Ready<T> {
+    /// Returns whether throttled replay frames wait for the back-off, or for the replies in flight.
+    fn has_replay_to_resend(&self) -> bool {
+        let is_backing_off = self.throttled_replay.as_ref().is_some_and(|throttled| throttled.has_replay_frame());
+        is_backing_off || self.replay.as_ref().is_some_and(|replay| replay.shared_paths.is_some())
+    }
+
     fn zxid_if_set_watches(&self, request: Internal) -> Option<Zxid> {
         match request {
             Internal::SetWatches { .. } => Some(self.replay_zxid),

@@ -153,6 +153,43 @@ fn persistent_watches_get_a_resync_each_time_their_replay_is_throttled() {
     pair.assert_no_events();
 }
 
+/// The resent frame sets the one-shot watch on `/a`. That can repeat an event of the new watch, and
+/// before 3.9 it replaces that watch for a moment.
+#[test]
+fn a_persistent_watch_that_overtakes_a_throttled_replay_gets_a_resync() {
+    for reply_delay in [Duration::ZERO, BACK_OFF] {
+        for request in [persistent("/a"), recursive("/")] {
+            let mut pair = Pair::connected();
+            register_watch(&mut pair, &GetData::new("/a"));
+            pair.reconnect();
+            pair.take_events();
+            pair.watch(&request, 'a', "new");
+            let sent = pair.take_requests();
+            pair.refuse(&sent[0], ErrorCode::ThrottledOp);
+            pair.advance(reply_delay);
+
+            pair.answer(&sent[1], &[]);
+
+            assert_eq!(pair.take_events(), ["a: Ok", "new: Resync"]);
+        }
+    }
+}
+
+#[test]
+fn a_persistent_watch_behind_a_resent_replay_gets_no_resync() {
+    let mut pair = Pair::connected();
+    register_watch(&mut pair, &GetData::new("/a"));
+    pair.reconnect();
+    pair.take_events();
+    pair.refuse_next(ErrorCode::ThrottledOp);
+    pair.watch(&persistent("/a"), 'a', "new");
+    pair.advance(BACK_OFF);
+
+    pair.take_requests().iter().for_each(|request| pair.answer(request, &[]));
+
+    assert_eq!(pair.take_events(), ["a: Ok"]);
+}
+
 /// On a path with a persistent watch, the session fires one-shot watches itself, from the events of
 /// the persistent one. If the server throttles the replay of that watch, the one-shot watch must be
 /// replayed too. Otherwise it would miss a change during the back-off.
