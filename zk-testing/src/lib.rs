@@ -52,6 +52,9 @@ pub use test_server::TestServer;
 #[doc(inline)]
 pub use zk_testing_server::{Rng, Server, server};
 
+#[doc(hidden)]
+pub use zk_testing_server::network;
+
 /// The README of the crate. Its code must compile too.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

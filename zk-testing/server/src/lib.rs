@@ -3,6 +3,8 @@
 //! It is a separate crate because it is CPU-bound: test builds optimize it, and leave the rest of
 //! `zk-testing` unoptimized for faster compilation.
 
+#[doc(hidden)]
+pub mod network;
 mod rng;
 pub mod server;
 

@@ -18,7 +18,7 @@ use zk_proto::client::drive;
 
 use crate::{
     prelude::*,
-    support::network::io::{Listener, Network, address},
+    support::fake_io::{Listener, Network, address},
 };
 
 const ADDRESSES: [&str; 3] = ["10.0.0.1:1", "10.0.0.2:1", "10.0.0.3:1"];

@@ -9,7 +9,7 @@ use crate::prelude::*;
 
 /// Makes the server answer as a member of an ensemble.
 fn elect_leader(env: &TestEnv) {
-    env.server().call_journaled(|server| server.begin_epoch());
+    env.server().begin_epoch();
 }
 
 fn stop_commits(env: &TestEnv) {

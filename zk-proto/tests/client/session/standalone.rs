@@ -42,7 +42,7 @@ fn a_standalone_server_that_is_the_only_entry_is_accepted() {
 #[test]
 fn an_ensemble_that_has_grown_from_one_server_is_accepted() {
     run(async |env| {
-        env.server().call_journaled(|server| server.begin_epoch());
+        env.server().begin_epoch();
         assert_eq!(env.data("/zookeeper/config"), Some(Bytes::new()));
         assert!(connects(&env, "a,b").await);
     });

@@ -10,6 +10,7 @@ pub(crate) mod created_nodes;
 pub(crate) mod debug_output;
 #[cfg(feature = "test-hooks")]
 pub(crate) mod edge_cases;
+pub(crate) mod fake_io;
 pub(crate) mod fault_injection;
 #[cfg(feature = "test-hooks")]
 pub(crate) mod fleet;
@@ -23,7 +24,6 @@ pub(crate) mod keeper;
 pub(crate) mod late_writes;
 pub(crate) mod load;
 pub(crate) mod lost_bursts;
-pub(crate) mod network;
 pub(crate) mod outages;
 pub(crate) mod prelude;
 pub(crate) mod print_on_panic;

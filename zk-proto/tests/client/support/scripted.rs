@@ -22,10 +22,9 @@ use zk_proto::{
     record::{ConnectRequest, ConnectResponse, GetDataResponse, ReplyHeader, RequestHeader, Stat},
     wire::{Decoder, Encoder, Jute},
 };
+use zk_testing::network::{Clock, Frame, Link};
 
-use super::network::{Clock, Frame, Link};
-
-pub(crate) use super::network::io::TIMEOUT;
+pub(crate) use super::fake_io::TIMEOUT;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ReceivedRequest {

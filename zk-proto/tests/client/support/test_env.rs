@@ -27,14 +27,17 @@ use zk_proto::{
     record::Acl,
     session::State,
 };
-use zk_testing::server::{Options, ReadOnly, Version};
-
-use super::{
-    network::{Clock, Link, server::JournaledServer},
-    scripted::WakeCounter,
+use zk_testing::{
+    network::{Clock, Link, Network},
+    server::{Options, ReadOnly, Server, Version},
 };
 
-pub(crate) use super::network::server::{Backup, Fault, Lost, Request};
+use super::scripted::WakeCounter;
+
+pub(crate) use zk_testing::{
+    network::{Fault, Lost, Request},
+    server::Backup,
+};
 
 /// A script that needs more virtual time than this is considered hung.
 const TIME_LIMIT: Duration = Duration::from_hours(1);
@@ -106,7 +109,7 @@ pub(crate) struct TestEnv {
 }
 
 impl TestEnv {
-    pub(crate) fn server(&self) -> RefMut<'_, JournaledServer> {
+    pub(crate) fn server(&self) -> RefMut<'_, Network> {
         self.shared.server.borrow_mut()
     }
 
@@ -207,7 +210,7 @@ impl TestEnv {
     /// Lets time pass while nothing runs, as blocking code does on a runtime with one thread.
     #[cfg(feature = "tracing")]
     pub(crate) fn block_for(&self, time: Duration) {
-        self.shared.now.set(self.now() + time);
+        self.shared.now.advance(time);
     }
 
     pub(crate) fn set_clock(&self, now: Instant) {
@@ -258,8 +261,7 @@ impl TestEnv {
     /// Restores the server. Until [`let_old_clients_reconnect`](Self::let_old_clients_reconnect),
     /// only new clients reach it.
     pub(crate) fn restore(&self, backup: Backup) {
-        let mut server = self.server();
-        server.restore(backup, self.shared.now.get());
+        self.server().restore_backup(backup, self.now());
         self.shared.first_admitted_client.set(self.shared.processes.borrow().len());
     }
 
@@ -269,10 +271,9 @@ impl TestEnv {
         self.shared.is_cut_off.set(false);
     }
 
-    /// Sets the sequence number of a node's next sequential child. The call is journaled, so that a
-    /// restore replays it.
-    pub(crate) fn set_sequence(&self, path: &'static str, next: i32) {
-        assert!(self.server().call_journaled(move |server| server.set_sequence(path, next)));
+    /// Sets the sequence number of a node's next sequential child.
+    pub(crate) fn set_sequence(&self, path: &str, next: i32) {
+        assert!(self.server().set_sequence(path, next));
     }
 
     pub(crate) fn zxid(&self) -> Zxid {
@@ -332,7 +333,7 @@ impl TestEnv {
 }
 
 struct Shared {
-    server: RefCell<JournaledServer>,
+    server: RefCell<Network>,
     /// The driver and connection of each client: `TestEnv::client` first, then
     /// `TestEnv::other_client`. Faults and rate limits apply only to index 0.
     processes: RefCell<Vec<Process>>,
@@ -365,7 +366,7 @@ impl Shared {
         options.server_id = 1;
         options.container_check_interval = Duration::from_secs(10);
         Self {
-            server: RefCell::new(JournaledServer::new(options)),
+            server: RefCell::new(Network::new(Server::new(options, 1))),
             processes: RefCell::default(),
             executor: LocalExecutor::new(),
             now: Clock::new(Instant::ORIGIN),
@@ -462,7 +463,7 @@ impl Shared {
         let has_sent = link.transmit(driver, now);
 
         let filter = |request: &Request| if is_under_test { self.record_and_choose_fault(request) } else { None };
-        let is_open = !is_cut_off && server.serve(&mut link.connection, filter, now);
+        let is_open = !is_cut_off && server.serve_with_faults(&mut link.connection, filter, now);
 
         let reply_interval = if is_under_test { self.reply_interval.get() } else { None };
         let has_received = if let Some(interval) = reply_interval {
@@ -478,7 +479,7 @@ impl Shared {
         // If the server has closed the connection, let rate-limited frames arrive before the cut.
         let has_delayed_frames = reply_interval.is_some() && !is_cut_off && link.has_input();
         if !is_open && !has_delayed_frames {
-            server.close(link.cut(driver, now));
+            server.close(&link.cut(driver, now));
             return true;
         }
         has_sent || has_received
@@ -524,7 +525,7 @@ impl Process {
         let link = &mut self.link;
         let now = shared.now.get();
         let Some(driver) = &mut self.driver else {
-            shared.server.borrow_mut().close(mem::take(&mut link.connection));
+            shared.server.borrow_mut().close(&mem::take(&mut link.connection));
             let was_connected = link.id.take().is_some();
             return was_connected;
         };
@@ -534,7 +535,7 @@ impl Process {
             made_progress = true;
         }
         if let Some(old_connection) = link.open_or_close_as_wanted(driver, now) {
-            shared.server.borrow_mut().close(old_connection);
+            shared.server.borrow_mut().close(&old_connection);
             made_progress = true;
         }
         if link.id.is_some() {

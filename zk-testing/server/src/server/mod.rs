@@ -63,6 +63,7 @@
 //! `tree`. `writes` turns writes into transactions, which change the tree and fire `watches`. In a
 //! simulated ensemble, `replica` and `leader` pass writes to the leader.
 
+mod backup;
 mod connections;
 mod idle;
 mod inspect;
@@ -98,14 +99,17 @@ pub use peaks::Peaks;
 pub use requests::{Users, is_quorum_sync};
 pub use watches::WatchMode;
 
-// The simulator builds its ensembles with these types, and with the hidden methods of `Server`.
-// They are not part of the API.
+// The simulator and the test fixtures use these types, and the hidden methods of `Server`. They are
+// not part of the API.
 #[doc(hidden)]
 pub use self::{
+    backup::Backup,
     leader::{ForwardedRequest, LeaderReply, Request},
     replica::ServerRole,
     writes::txn::{Effect, Txn},
 };
+
+pub(crate) use connections::identities::Sender;
 
 use connections::{ConnectionSlot, Connections, Phase, identities::Identity};
 use options::millis;

@@ -13,6 +13,7 @@ use zk_proto::SessionId;
 
 use super::{connections::ConnectionSlot, tree::DeterministicMap};
 
+#[derive(Clone)]
 pub(super) struct Session {
     pub(super) timeout_ms: i32,
     pub(super) connection: Option<ConnectionSlot>,
@@ -45,6 +46,7 @@ impl Session {
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Sessions {
     tick_ms: u64,
     next_id: u64,
@@ -180,6 +182,14 @@ impl Sessions {
             let timeout_ms = self.by_id.get(&id).map_or(0, |session| session.timeout_ms);
             self.touch(id, timeout_ms, now_ms);
         }
+    }
+
+    /// Replaces the sessions with those of a backup, without connections and with stopped timers.
+    /// The ids of the discarded sessions are not used again.
+    pub(super) fn restore(&mut self, backup: Self) {
+        self.by_id = backup.by_id;
+        self.by_id.values_mut().for_each(|session| session.connection = None);
+        self.stop_all_timers();
     }
 
     pub(super) fn ticks(&self) -> &BTreeMap<u64, BTreeSet<SessionId>> {

@@ -3,9 +3,12 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use sha1::{Digest, Sha1};
 use std::net::IpAddr;
-use zk_proto::record::{AuthPacket, ClientInfo};
+use zk_proto::{
+    SessionId,
+    record::{AuthPacket, ClientInfo},
+};
 
-use crate::server::java;
+use crate::server::{ConnectionId, Server, java};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
@@ -156,6 +159,27 @@ fn parse_ipv4(text: &str) -> Option<u32> {
         address = address << 8 | u32::from(parts.next()?.parse::<u8>().ok()?);
     }
     parts.next().is_none().then_some(address)
+}
+
+/// The session and the identities with which a connection sends its requests.
+pub(crate) struct Sender {
+    pub(crate) session: SessionId,
+    identities: Vec<Identity>,
+}
+
+impl Server {
+    /// Returns `None` if the connection has no session.
+    pub(crate) fn sender(&self, id: ConnectionId) -> Option<Sender> {
+        let connection = self.connections.get(self.connections.slot(id)?)?;
+        Some(Sender { session: connection.session()?, identities: connection.identities.clone() })
+    }
+
+    /// Gives a connection the identities of `sender`.
+    pub(crate) fn authenticate_as(&mut self, id: ConnectionId, sender: Sender) {
+        if let Some(connection) = self.connections.slot(id).and_then(|slot| self.connections.get_mut(slot)) {
+            connection.identities = sender.identities;
+        }
+    }
 }
 
 #[cfg(test)]

@@ -19,9 +19,10 @@ use zk_proto::{
     Delivery, Instant, Server,
     client::{ClockedDriver, Driver, Io},
 };
-use zk_testing::server::Options;
-
-use super::{Clock, Connection, server::JournaledServer};
+use zk_testing::{
+    network::{self, Clock, Connection},
+    server::Options,
+};
 
 /// The session timeout that servers grant.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(9);
@@ -102,7 +103,7 @@ pub(crate) struct State {
 #[derive(Clone)]
 pub(crate) struct Network {
     state: Rc<RefCell<State>>,
-    server: Rc<RefCell<JournaledServer>>,
+    server: Rc<RefCell<network::Network>>,
     clock: Clock,
 }
 
@@ -133,7 +134,8 @@ impl Network {
         options.max_session_timeout = Some(max_timeout);
         // The origin of the clock is arbitrary.
         let clock = Clock::new(Instant::from_nanos(1));
-        Self { state: Rc::new(state.into()), server: Rc::new(JournaledServer::new(options).into()), clock }
+        let server = network::Network::new(zk_testing::Server::new(options, 1));
+        Self { state: Rc::new(state.into()), server: Rc::new(server.into()), clock }
     }
 
     pub(crate) fn lend_clock(&self, driver: Driver) -> ClockedDriver {
@@ -149,7 +151,7 @@ impl Network {
     }
 
     pub(crate) fn advance(&self, duration: Duration) {
-        self.clock.set(self.now() + duration);
+        self.clock.advance(duration);
     }
 
     pub(crate) fn slow_down_lookups(&self, time: Duration) {
@@ -182,8 +184,8 @@ impl Network {
                 continue;
             }
             server_got_input = true;
-            let is_handshake = !connection.has_handshake;
-            let stays_open = self.server.borrow_mut().serve(connection, |_| None, now);
+            let is_handshake = !connection.is_accepted();
+            let stays_open = self.server.borrow_mut().serve(connection, now);
             if !stays_open {
                 *is_closed_by_server = true;
             }
