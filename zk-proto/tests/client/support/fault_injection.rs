@@ -36,12 +36,7 @@ const STALL_DURATION: Duration = Duration::from_secs(3);
 ///
 /// Every run must end and leave no ephemeral node.
 pub(crate) fn with_each_fault<F: Future<Output = ()>>(script: impl Fn(TestEnv) -> F) {
-    let options = Options {
-        read_losses: &[Lost::Request, Lost::Reply, Lost::RequestAndSession],
-        write_losses: &[Lost::Request, Lost::ReplyThenServerLags, Lost::RequestAndSession, Lost::ReplyAndSession],
-        recheck_interval: None,
-    };
-    inject_at_each_request(options, script);
+    inject_at_each_request(Options { losses: &Lost::EXPLORED, recheck_interval: None }, script);
 }
 
 /// As [`with_each_fault`], but never loses the session or a request. Besides refusals, it injects
@@ -68,10 +63,8 @@ pub(crate) fn with_each_write_applied_late<F: Future<Output = ()>>(script: impl 
 
 #[derive(Clone, Copy, Default)]
 struct Options {
-    /// The disconnects to inject at each read.
-    read_losses: &'static [Lost],
-    /// The disconnects to inject at each write, besides the lost reply and the late write.
-    write_losses: &'static [Lost],
+    /// The disconnects to sample. Each write gets the lost reply and the late write in any case.
+    losses: &'static [Lost],
     recheck_interval: Option<Duration>,
 }
 
@@ -89,8 +82,11 @@ fn inject_at_each_request<F: Future<Output = ()>>(options: Options, script: impl
         }
     };
     for (position, request) in requests.iter().enumerate() {
-        let losses = if request.op.is_write() { options.write_losses } else { options.read_losses };
-        for &loss in losses {
+        let is_sampled = |loss: &Lost| match request.op.is_write() {
+            true => !matches!(Fault::Disconnect(*loss), LOST_REPLY | LATE_WRITE),
+            false => !loss.needs_write(),
+        };
+        for loss in options.losses.iter().copied().filter(is_sampled) {
             run_if_sampled(vec![(position, Fault::Disconnect(loss))]);
         }
         for fault in refusals(request) {

@@ -9,7 +9,7 @@ use zk_proto::{
 use super::Frame;
 
 /// What happens to a request instead of its reply.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The request fails with this error.
     Refuse(ErrorCode),
@@ -43,6 +43,22 @@ pub enum Lost {
 }
 
 impl Lost {
+    /// The losses to try at each request of a test. `ReplyThenServerStalls` is left out, because
+    /// its write does not arrive late.
+    pub const EXPLORED: [Self; 6] = [
+        Self::Request,
+        Self::Reply,
+        Self::ReplyThenServerLags,
+        Self::RequestAndSession,
+        Self::ReplyAndSession,
+        Self::RequestHeldByStall,
+    ];
+
+    /// Returns whether this loss is worth a run only at a write.
+    pub fn needs_write(self) -> bool {
+        !matches!(self, Self::Request | Self::Reply | Self::RequestAndSession)
+    }
+
     /// Returns whether the server applies the request before the connection breaks.
     pub fn applies_request(self) -> bool {
         !matches!(self, Self::Request | Self::RequestAndSession | Self::RequestHeldByStall)

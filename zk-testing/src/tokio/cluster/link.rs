@@ -20,6 +20,7 @@ use bytes::{Bytes, BytesMut};
 use zk_proto::{Instant, SessionId, Zxid, internal::Idling};
 
 use super::process::Lifecycle;
+use crate::network::Connection;
 
 const MAX_UNDELAYED_WRITES: u32 = 100;
 const BUSY_DELAY: Duration = Duration::from_millis(1);
@@ -72,12 +73,11 @@ pub(super) struct Outage {
     pub(super) is_silent: bool,
 }
 
-/// The bytes in transit. The client calls `write` and `read`. The server takes from `input`, and
-/// calls `send`.
+/// A connection, and the timing of its bytes. The client calls `write` and `read`. The cluster
+/// serves `connection`, and passes the server's bytes to `send`.
 #[derive(Default)]
 pub(super) struct Link {
-    /// Bytes of the client that the server has not taken.
-    pub(super) input: BytesMut,
+    pub(super) connection: Connection,
     pub(super) is_closed_by_server: bool,
     pub(super) is_closed_by_client: bool,
     /// Whether a close by the server is hidden from the client, as in a network partition.
@@ -97,22 +97,23 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Appends a write of the client to `input`, and counts writes in a row. Returns the number of
-    /// bytes.
+    /// Appends a write of the client to the connection, and counts writes in a row. Returns the
+    /// number of bytes.
     pub(super) fn write(&mut self, chunks: &[IoSlice<'_>], now: Instant) -> io::Result<usize> {
-        let before = self.input.len();
+        let input = &mut self.connection.to_server;
+        let before = input.len();
         for chunk in chunks {
-            self.input.extend_from_slice(chunk);
+            input.extend_from_slice(chunk);
         }
         let previous_write = self.last_write.replace(now);
-        if previous_write.is_none() && self.input.first() == Some(&TLS_HANDSHAKE) {
+        if previous_write.is_none() && input.first() == Some(&TLS_HANDSHAKE) {
             return Err(io::Error::other("a Cluster has no TLS: leave it out of the builder, or use a TestServer"));
         }
         // A polling client waits longer than `BUSY_GAP` for each reply. Allow for that delay, or it
         // would reset the count.
         let is_in_a_row = previous_write.is_some_and(|previous| now <= previous + BUSY_GAP + self.polling_delay());
         self.writes_in_a_row = if is_in_a_row { self.writes_in_a_row.saturating_add(1) } else { 0 };
-        Ok(self.input.len() - before)
+        Ok(self.connection.to_server.len() - before)
     }
 
     /// Queues bytes for the client. If they are delayed, returns their arrival time, at which the
@@ -176,7 +177,7 @@ impl Link {
 
     /// Returns whether the server has kept the connection open, and no bytes are in transit.
     pub(super) fn is_idle(&self) -> bool {
-        !self.is_closed_by_server && self.input.is_empty() && self.to_client.is_empty()
+        !self.is_closed_by_server && self.connection.to_server.is_empty() && self.to_client.is_empty()
     }
 
     /// Discards the bytes that have not arrived yet.

@@ -1,6 +1,8 @@
 //! [`Cluster`], an in-memory server inside a tokio runtime.
 //!
-//! * [`state`] owns the server, and a [`link`] for each connection.
+//! It puts tokio's clock and wakers around the [`Network`](crate::network::Network):
+//!
+//! * [`state`] owns the network, and a [`link`] for each connection.
 //! * [`io`] connects a client's driver to it.
 //! * [`tap`] records the frames of a link under `explore`, and injects faults.
 //! * [`process`] groups clients and tasks, so that a fault can pause or crash them together.

@@ -19,7 +19,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::poll_fn,
     io::{self, IoSlice},
-    net::Ipv4Addr,
+    mem,
     pin::{Pin, pin},
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
     task::{Context, Poll, Waker, ready},
@@ -35,12 +35,10 @@ use super::{
     tap::Tap,
 };
 use crate::{
+    network::Network,
     server::{ConnectionId, Server},
     tokio::recording::Recording,
 };
-
-/// The port of every client, for the server's statistics.
-const CLIENT_PORT: u16 = 50_000;
 
 pub(super) struct Shared {
     pub(super) clock: Clock,
@@ -77,7 +75,8 @@ async fn handle_timeouts(cluster: Weak<Shared>, clock: Clock, timer: Sleep) {
 }
 
 pub(super) struct ClusterState {
-    pub(super) server: Server,
+    /// The server, behind its network.
+    pub(super) server: Network,
     /// Whether the server reads nothing, writes nothing, and handles no timeout.
     pub(super) is_paused: bool,
     /// Whether new connections are refused.
@@ -105,7 +104,7 @@ pub(super) struct ClusterState {
 impl ClusterState {
     fn new(server: Server, clock: Clock, recording: Option<Arc<Recording>>) -> Self {
         Self {
-            server,
+            server: Network::new(server),
             is_paused: false,
             is_refusing: false,
             delay: Duration::ZERO,
@@ -154,9 +153,10 @@ impl ClusterState {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let now = self.now();
-        let id = self.server.connect((Ipv4Addr::LOCALHOST, CLIENT_PORT).into(), now);
-        let tap = self.recording.clone().map(|recording| Tap::new(recording, peer.clone(), id));
-        self.connections.insert(id, Connection { link: Link::default(), tap });
+        let mut link = Link::default();
+        let id = self.server.accept(&mut link.connection, now);
+        let tap = self.recording.clone().map(|recording| Tap::new(recording, peer.clone()));
+        self.connections.insert(id, Connection { link, tap });
         self.clients.insert(peer.number, Client { peer: peer.clone(), connection: id, is_skipping_heartbeats: false });
         self.finish_turn(now);
         Ok(id)
@@ -284,8 +284,8 @@ impl ClusterState {
         }
         loop {
             let Some(connection) = self.connections.get_mut(&id) else { return };
-            let made_progress = connection.forward_input(id, &mut self.server, now);
-            let is_done = connection.link.input.is_empty() || !made_progress;
+            let made_progress = connection.forward_input(&mut self.server, now);
+            let is_done = connection.link.connection.to_server.is_empty() || !made_progress;
             if let Some(due) = connection.slow_request_due() {
                 self.delayed.insert((due, id));
             }
@@ -315,10 +315,13 @@ impl ClusterState {
         if self.is_paused {
             return self.close_if_ended(id, now);
         }
-        while let Some(bytes) = self.server.poll_transmit(id) {
+        while self.server.transmit(&mut link.connection) {
             let due = match tap {
-                Some(tap) => tap.handle_output(&bytes, &mut self.server, link, self.delay, now),
-                None => link.send(bytes, self.delay, now),
+                Some(tap) => tap.handle_output(&mut self.server, link, self.delay, now),
+                None => {
+                    let bytes = mem::take(&mut link.connection.to_client);
+                    link.send(bytes.freeze(), self.delay, now)
+                }
             };
             if let Some(due) = due {
                 self.delayed.insert((due, id));
@@ -488,17 +491,15 @@ struct Connection {
 
 impl Connection {
     /// Passes input to the server, through the tap if there is one. Returns whether any was taken.
-    fn forward_input(&mut self, id: ConnectionId, server: &mut Server, now: Instant) -> bool {
+    fn forward_input(&mut self, network: &mut Network, now: Instant) -> bool {
         if self.link.is_closed_by_server {
-            self.link.input.clear();
+            self.link.connection.to_server.clear();
             return false;
         }
-        if let Some(tap) = &mut self.tap {
-            return tap.handle_input(server, &mut self.link, now);
+        match &mut self.tap {
+            Some(tap) => tap.handle_input(network, &mut self.link, now),
+            None => network.feed(&mut self.link.connection, now),
         }
-        let len_before = self.link.input.len();
-        server.handle_input(id, &mut self.link.input, now);
-        self.link.input.len() < len_before
     }
 
     /// Returns when the server gets a request that `Fault::Slow` holds back.
@@ -510,7 +511,7 @@ impl Connection {
     }
 
     fn is_cut_by_fault(&self) -> bool {
-        self.tap.as_ref().is_some_and(|tap| tap.is_cut)
+        self.link.connection.is_cut()
     }
 }
 

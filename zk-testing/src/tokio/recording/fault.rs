@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use crate::network::Lost;
+
 /// A fault that [`explore`](crate::tokio::explore()) injects. Each fault happens once and heals. No
 /// session expires before its timeout has passed.
 ///
@@ -224,10 +226,12 @@ impl Injection {
         let is_request = self.point.kind == PointKind::Request;
         match self.fault {
             Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Outage => true,
-            Fault::Lost | Fault::Throttled => is_request,
+            Fault::Throttled => is_request,
             Fault::Paused => is_request || context.is_in_process,
             Fault::Slow => self.point.kind != PointKind::Idle,
-            Fault::LateCommit => context.is_write,
+            Fault::Lost | Fault::LateCommit => {
+                is_request && self.loss().is_some_and(|loss| context.is_write || !loss.needs_write())
+            }
             Fault::Lagging => context.unseen_changes >= 1,
             Fault::Leftover => context.has_ephemerals,
             Fault::Crashed => context.is_in_process,
@@ -243,8 +247,23 @@ impl Injection {
     /// Returns whether the request still reaches the server, without a delay, despite this fault. A
     /// throttled request does, because the server itself refuses it.
     pub(crate) fn forwards_request(self) -> bool {
-        use Fault::{Lagging, LateCommit, Lost, Paused, Throttled};
-        self.variant == Variant::AfterRequest || matches!(self.fault, Lost | Paused | Throttled | LateCommit | Lagging)
+        self.loss().map_or(!self.delays_request(), Lost::applies_request)
+    }
+
+    /// Returns how the fault breaks the connection, or `None` if the connection stays.
+    ///
+    /// No fault uses a loss that expires the session at once. Sessions expire by their timeout,
+    /// while the client cannot reconnect.
+    pub(crate) fn loss(self) -> Option<Lost> {
+        match self.fault {
+            Fault::Paused | Fault::Throttled | Fault::Slow | Fault::Lagging => None,
+            Fault::Lost => Some(Lost::Reply),
+            Fault::LateCommit => Some(Lost::ReplyThenServerLags),
+            Fault::Isolated | Fault::Crashed if self.variant == Variant::AfterRequest => Some(Lost::Reply),
+            Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Leftover | Fault::Crashed | Fault::Outage => {
+                Some(Lost::Request)
+            }
+        }
     }
 
     /// Returns a name such as `c1r3-lost`: client 1, request 3, `Fault::Lost`.
