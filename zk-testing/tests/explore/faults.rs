@@ -138,6 +138,24 @@ fn write_outcome_and_recovery_time_per_fault() {
             ephemeral_visible: true,
             recovers_after_secs: 12,
         },
+        Case {
+            // A stalled server holds the write for 10 s, and the client's first reconnect too.
+            fault: "late-write",
+            result: Err(ErrorKind::Lost.into()),
+            returns_after_secs: 0,
+            write_visible: false,
+            ephemeral_visible: true,
+            recovers_after_secs: 1,
+        },
+        Case {
+            // The server returns to the state before request 1.
+            fault: "restored",
+            result: Err(ErrorKind::Lost.into()),
+            returns_after_secs: 0,
+            write_visible: false,
+            ephemeral_visible: false,
+            recovers_after_secs: 0,
+        },
     ];
     for case in cases {
         let fault = case.fault;

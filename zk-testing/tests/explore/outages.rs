@@ -6,28 +6,17 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use zk_testing::tokio::{Cluster, Explorer, Fault, explore};
+use zk_testing::tokio::{Cluster, Fault};
 use zk_tokio::recipes::KeptNode;
 
 use crate::support::{
-    Version,
+    Version, assert_optional_fault_finds_bug,
     cluster::{TestResult, child_count, set_up_nodes, sleep_secs},
     retries::retry_on_fault,
 };
 
-/// Checks that only an outage exposes a bug, that the failure is reproducible, and that the
-/// corrected version passes. Returns the report.
 fn assert_only_an_outage_finds_bug<F: Future<Output = TestResult>>(test: impl Fn(Cluster, Version) -> F) -> String {
-    let buggy = |cluster| test(cluster, Version::Buggy);
-    let explorer = Explorer::new().with(Fault::Outage);
-    // The default faults do not include an outage, so this passes.
-    explore(buggy);
-    let failure = explorer.try_run(buggy).unwrap_err();
-    let again = Explorer::new().only(failure.name()).try_run(buggy).unwrap_err();
-    assert!(again.to_string().starts_with("failed in run 1 of 1: the ensemble went away"), "{again}");
-    explorer.run(|cluster| test(cluster, Version::Corrected));
-    println!("{failure}");
-    failure.to_string()
+    assert_optional_fault_finds_bug(test, Fault::Outage, "the ensemble went away")
 }
 
 #[test]

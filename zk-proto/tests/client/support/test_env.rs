@@ -261,7 +261,7 @@ impl TestEnv {
     /// Restores the server. Until [`let_old_clients_reconnect`](Self::let_old_clients_reconnect),
     /// only new clients reach it.
     pub(crate) fn restore(&self, backup: Backup) {
-        self.server().restore_backup(backup, self.now());
+        self.server().restore(backup, self.now());
         self.shared.first_admitted_client.set(self.shared.processes.borrow().len());
     }
 

@@ -1,5 +1,5 @@
-//! Records the nodes that clients create, so that a test sees short-lived ones too. Nodes count only
-//! if their requests pass the network frame by frame, as in `Network::serve_with_faults`.
+//! Records the nodes that clients create, so that a test sees short-lived ones too. A node counts
+//! only if its request passes the network as a single frame, as in `Network::serve_with_faults`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -30,7 +30,7 @@ use zk_proto::{
 };
 
 use self::{connection::Condition, created_nodes::CreatedNodes, stall::Stalls};
-use crate::server::{ConnectionId, Server};
+use crate::server::{Backup, ConnectionId, Server};
 
 pub use self::{
     clock::Clock,
@@ -102,6 +102,13 @@ impl Network {
         // The client may keep writing until it has read the replies from before the cut.
         connection.to_server.clear();
         false
+    }
+
+    /// Cuts all connections, and restarts the server with the state of a backup. Stalled writes
+    /// are lost.
+    pub fn restore(&mut self, backup: Backup, now: Instant) {
+        self.stalls = Stalls::default();
+        self.server.restore_backup(backup, now);
     }
 }
 

@@ -21,7 +21,7 @@ impl Server {
 
     /// Cuts all connections, and restarts with the state of a backup. Its sessions get their full
     /// timeout. As on a standalone server, the zxids after the backup are used again.
-    pub fn restore_backup(&mut self, backup: Backup, now: Instant) {
+    pub(crate) fn restore_backup(&mut self, backup: Backup, now: Instant) {
         self.cut_all();
         self.tree = backup.tree;
         self.sessions.restore(backup.sessions);

@@ -5,8 +5,10 @@
 //! * [`state`] owns the network, and a [`link`] for each connection.
 //! * [`io`] connects a client's driver to it.
 //! * [`tap`] records the frames of a link under `explore`, and injects faults.
+//! * [`backups`] keeps the states to which a fault can restore the server.
 //! * [`process`] groups clients and tasks, so that a fault can pause or crash them together.
 
+mod backups;
 mod io;
 mod link;
 mod process;
@@ -148,7 +150,8 @@ impl Cluster {
     }
 
     /// Returns a handle whose clients get no faults from [`explore`](super::explore()). Use them to
-    /// prepare a test and to check its result: `cluster.reliable().connect()`.
+    /// prepare a test and to check its result: `cluster.reliable().connect()`. Only a
+    /// [restore](super::Fault::Restored) reaches them too, and it keeps their writes.
     #[must_use]
     pub fn reliable(&self) -> Self {
         Self { is_fault_exempt: true, ..self.clone() }

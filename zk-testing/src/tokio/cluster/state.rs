@@ -16,7 +16,7 @@
 //!   may not read. Rechecks are on hold until some ACL restricts reading.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     future::poll_fn,
     io::{self, IoSlice},
     mem,
@@ -31,12 +31,13 @@ use tokio::time::{Sleep, sleep};
 use zk_proto::{Instant, internal::Idling};
 
 use super::{
+    backups::Backups,
     link::{Link, Peer},
-    tap::Tap,
+    tap::{ClusterFault, Stall, Tap},
 };
 use crate::{
     network::Network,
-    server::{ConnectionId, Server},
+    server::{Backup, ConnectionId, Server},
     tokio::recording::Recording,
 };
 
@@ -85,6 +86,9 @@ pub(super) struct ClusterState {
     pub(super) delay: Duration,
     /// The end of an injected outage. Until then, only clients exempt from faults can connect.
     outage_until: Instant,
+    /// The stalls of the network, oldest first.
+    stalls: VecDeque<Stall>,
+    backups: Arc<Backups>,
     clock: Clock,
     connections: BTreeMap<ConnectionId, Connection>,
     /// The clients by their numbers, as long as they have a connection.
@@ -109,6 +113,8 @@ impl ClusterState {
             is_refusing: false,
             delay: Duration::ZERO,
             outage_until: Instant::ORIGIN,
+            stalls: VecDeque::new(),
+            backups: Arc::default(),
             clock,
             connections: BTreeMap::new(),
             clients: BTreeMap::new(),
@@ -155,7 +161,7 @@ impl ClusterState {
         let now = self.now();
         let mut link = Link::default();
         let id = self.server.accept(&mut link.connection, now);
-        let tap = self.recording.clone().map(|recording| Tap::new(recording, peer.clone()));
+        let tap = self.recording.clone().map(|recording| Tap::new(recording, peer.clone(), self.backups.clone()));
         self.connections.insert(id, Connection { link, tap });
         self.clients.insert(peer.number, Client { peer: peer.clone(), connection: id, is_skipping_heartbeats: false });
         self.finish_turn(now);
@@ -215,6 +221,19 @@ impl ClusterState {
     pub(super) fn handle_server_timeouts(&mut self, now: Instant) {
         if !self.is_paused {
             self.server.handle_timeout(now);
+            self.end_due_stalls(now);
+        }
+    }
+
+    fn end_due_stalls(&mut self, now: Instant) {
+        while let Some(stall) = self.stalls.pop_front_if(|stall| stall.until <= now) {
+            // The stalled server takes the session away from the client's current connection.
+            self.resume_all_heartbeats(now);
+            if self.server.try_end_stall(now)
+                && let Some(recording) = &self.recording
+            {
+                recording.record_arrival(stall.write, "arrives late");
+            }
         }
     }
 
@@ -265,9 +284,10 @@ impl ClusterState {
 
     /// Returns when the timer task must run next.
     fn deadline(&self) -> Option<Instant> {
-        let server_timeout = if self.is_paused { None } else { self.server.poll_next_change() };
+        let stall_end = self.stalls.front().map(|stall| stall.until);
+        let server_timeouts = if self.is_paused { [None; 2] } else { [self.server.poll_next_change(), stall_end] };
         let next_arrival = self.delayed.first().map(|(due, _)| *due);
-        [server_timeout, next_arrival].into_iter().flatten().min()
+        server_timeouts.into_iter().chain([next_arrival]).flatten().min()
     }
 
     fn wake_timer_task(&mut self) {
@@ -342,12 +362,28 @@ impl ClusterState {
         if is_aborted_by_server {
             connection.link.discard_delayed(now);
         }
-        // If the injected fault is an outage, the other clients must be disconnected too.
-        let outage_until = connection.tap.as_mut().and_then(|tap| tap.outage_until.take());
+        let cluster_fault = connection.tap.as_mut().and_then(|tap| tap.cluster_fault.take());
         self.close_server_side(id);
-        if let Some(until) = outage_until {
-            self.begin_outage(until, now);
+        match cluster_fault {
+            None => {}
+            Some(ClusterFault::Outage { until }) => self.begin_outage(until, now),
+            Some(ClusterFault::Stall(stall)) => self.stalls.push_back(stall),
+            Some(ClusterFault::Restore(backup)) => self.restore(*backup, now),
         }
+    }
+
+    /// Restores a backup as an ensemble does: it elects a leader, whose epoch is higher than any
+    /// earlier one. So no client has seen a later zxid, and fencing tokens keep rising.
+    fn restore(&mut self, backup: Backup, now: Instant) {
+        self.resume_all_heartbeats(now);
+        let highest_zxid = self.server.zxid();
+        self.stalls.clear();
+        self.server.restore(backup, now);
+        while self.server.zxid() <= highest_zxid {
+            self.server.begin_epoch();
+        }
+        // A lagging server must not go back to the old epoch.
+        self.server.keep_history();
     }
 
     /// Disconnects all clients but those that are exempt from faults.

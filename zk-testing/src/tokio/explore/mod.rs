@@ -43,7 +43,7 @@ const STALL_LIMIT: Duration = Duration::from_secs(30);
 const LONG_STALL_LIMIT: Duration = Duration::from_mins(5);
 
 /// Runs a test once without faults, and then once for each request of its clients and each
-/// [`Fault`] but `Outage`. Each run has a new [`Cluster`], and a new runtime with a paused clock.
+/// default [`Fault`]. Each run has a new [`Cluster`], and a new runtime with a paused clock.
 ///
 /// ```should_panic
 /// use zk_testing::tokio::{Cluster, explore};
@@ -78,8 +78,43 @@ const LONG_STALL_LIMIT: Duration = Duration::from_mins(5);
 /// * `c1r3-isolated-after`: the fault begins after the request was applied, instead of before.
 /// * `c1r3-lagging`: a server that lacks recent changes answers. With `-after`, it lacks only the
 ///   newest change.
+/// * `c1r3-restored`: a restore undoes the program's writes. With `-after`, it undoes only the
+///   newest.
 /// * `c1s1-outage`: an outage before the first session of client 1.
 /// * `none`: the run without faults.
+///
+/// # Optional faults
+///
+/// Three faults are off by default, because many correct programs accept their effects. Turn them
+/// on with [`Explorer::with`]:
+///
+/// | fault | finds a program that |
+/// |---|---|
+/// | [`Outage`](Fault::Outage) | relies on some session surviving, or on servers at its start |
+/// | [`LateWrite`](Fault::LateWrite) | takes a read as proof that a lost write has failed |
+/// | [`Restored`](Fault::Restored) | relies on versions that only rise, or on writes that stay |
+///
+/// This program checks for its job before it retries. A late write still submits the job twice:
+///
+/// ```should_panic
+/// use std::time::Duration;
+/// use zk_testing::tokio::{Cluster, Explorer, Fault};
+///
+/// Explorer::new().with(Fault::LateWrite).run(|cluster: Cluster| async move {
+///     let client = cluster.connect().await?;
+///     while client.create("/job-", b"").sequential().await.is_err() {
+///         while client.sync("/").await.is_err() {}
+///         let (names, _) = client.get_children("/").await?;
+///         if names.iter().any(|name| name.starts_with("job-")) {
+///             break;
+///         }
+///     }
+///     // Gives a late write time to arrive.
+///     tokio::time::sleep(Duration::from_secs(60)).await;
+///     assert!(cluster.get("/job-0000000001").is_none(), "the job was submitted twice");
+///     Ok::<_, zk_tokio::Error>(())
+/// });
+/// ```
 ///
 /// # Repeatable tests
 ///
@@ -106,7 +141,8 @@ const LONG_STALL_LIMIT: Duration = Duration::from_mins(5);
 ///   from a read, or only the newest one.
 /// * **A disconnect that loses the replies to several applied writes.**
 /// * **A write that is still in flight after its process has crashed and restarted.**
-/// * **An operator's actions,** such as deleting nodes, changing ACLs or restoring a backup.
+/// * **An operator's actions,** such as deleting nodes or changing ACLs.
+/// * **A restore of a standalone server,** after which zxids and fencing tokens go backwards.
 ///
 /// # Panics
 ///
@@ -169,7 +205,7 @@ impl Default for Explorer {
         Self {
             has_pairs: false,
             budget: None,
-            without: vec![Fault::Outage],
+            without: vec![Fault::Outage, Fault::LateWrite, Fault::Restored],
             time_limit: None,
             allows_differences: false,
             only: None,
@@ -204,7 +240,7 @@ impl fmt::Display for Summary {
 }
 
 impl Explorer {
-    /// Returns the options of [`explore`]: every fault but [`Fault::Outage`], one at a time.
+    /// Returns the options of [`explore`]: the default faults, one at a time.
     pub fn new() -> Self {
         Self::default()
     }
@@ -230,7 +266,8 @@ impl Explorer {
         self
     }
 
-    /// Enables a fault. Only [`Fault::Outage`] is disabled by default.
+    /// Enables a fault. [`Fault::Outage`], [`Fault::LateWrite`] and [`Fault::Restored`] are
+    /// disabled by default.
     pub fn with(mut self, fault: Fault) -> Self {
         self.without.retain(|other| *other != fault);
         self

@@ -318,6 +318,7 @@ fn outcome(step: &Step) -> String {
         // A delayed step still happens. Return early, so that the code below does not label it "not
         // applied" or "not delivered".
         Fault::Slow => return "delayed".to_owned(),
+        Fault::LateWrite => return "held by a stalled server, connection cut".to_owned(),
         Fault::Cut => "connection cut",
         Fault::Expired => "cut off until the session has expired",
         Fault::Paused => "paused beyond the end of the session",
@@ -327,6 +328,7 @@ fn outcome(step: &Step) -> String {
         Fault::Leftover => "cut off; the session expires, but its nodes stay a while",
         Fault::Crashed => "the process crashes",
         Fault::Outage => "all clients are cut off for two session timeouts",
+        Fault::Restored => "a backup is restored",
     };
     match injection.point.kind {
         PointKind::Request if injection.forwards_request() => format!("{}; {effect}", step.outcome),

@@ -5,8 +5,8 @@ use std::fmt;
 
 use crate::network::Lost;
 
-/// A fault that [`explore`](crate::tokio::explore()) injects. Each fault happens once and heals. No
-/// session expires before its timeout has passed.
+/// A fault that [`explore`](crate::tokio::explore()) injects. Each fault happens once and heals.
+/// Except in a restore, no session ends before its timeout has passed.
 ///
 /// Faults are injected at these points:
 ///
@@ -67,10 +67,32 @@ pub enum Fault {
     ///
     /// Only [`Explorer::with`](crate::tokio::Explorer::with) turns this fault on.
     Outage,
+    /// A write goes to a stalled server, and the connection is cut. The client continues its
+    /// session on another server, where even a read after a `sync` does not show the write. After
+    /// 10 s, the stalled server applies the write, which cuts the client's connection again.
+    ///
+    /// A test sees the write only if it is still running then, so sleep before its last check. The
+    /// write is lost if its session has ended, or if the client has not tried to reconnect. The
+    /// client spends one connect attempt on the stalled server: by default, up to a quarter of the
+    /// session timeout. If that exceeds the 10 s, the write arrives before the client continues.
+    ///
+    /// Only [`Explorer::with`](crate::tokio::Explorer::with) turns this fault on.
+    LateWrite,
+    /// The ensemble is restored from a backup, which undoes writes that have succeeded. The backup
+    /// has all writes of [reliable](crate::tokio::Cluster::reliable) clients, and none after the
+    /// last of these. If that undoes several writes, an additional run undoes only the newest.
+    ///
+    /// All connections are cut, including those of reliable clients, and clients can reconnect at
+    /// once. Sessions that began after the backup are gone. Those that ended after it are back with
+    /// their ephemeral nodes, until they expire. Versions and sequence numbers are used again, but
+    /// zxids and fencing tokens keep rising, because a new epoch begins.
+    ///
+    /// Only [`Explorer::with`](crate::tokio::Explorer::with) turns this fault on.
+    Restored,
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 12] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::Cut,
         Self::Lost,
         Self::Expired,
@@ -83,6 +105,8 @@ impl Fault {
         Self::Leftover,
         Self::Crashed,
         Self::Outage,
+        Self::LateWrite,
+        Self::Restored,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -99,6 +123,8 @@ impl Fault {
             Self::Leftover => "leftover",
             Self::Crashed => "crashed",
             Self::Outage => "outage",
+            Self::LateWrite => "late-write",
+            Self::Restored => "restored",
         }
     }
 }
@@ -163,6 +189,8 @@ pub(crate) struct FaultContext {
     /// For a read, how many recent changes the client has not seen: 0, 1, or 2 for several.
     pub(crate) unseen_changes: usize,
     pub(crate) has_ephemerals: bool,
+    /// How many writes of any client a restore would undo.
+    pub(crate) undoable_writes: usize,
 }
 
 /// A fault, and where to inject it.
@@ -180,7 +208,7 @@ pub(crate) enum Variant {
     Basic,
     /// The fault begins after the request was applied, instead of before.
     AfterRequest,
-    /// [`Fault::Lagging`] hides only the newest change, instead of all unseen ones.
+    /// [`Fault::Lagging`] hides only the newest change, and [`Fault::Restored`] undoes only that.
     OneChangeBehind,
 }
 
@@ -218,6 +246,7 @@ impl Injection {
             (Variant::AfterRequest, Fault::Crashed) => context.is_in_process && context.is_write,
             // With a single unseen change, hiding the newest would repeat the `Basic` run.
             (Variant::OneChangeBehind, Fault::Lagging) => context.unseen_changes >= 2,
+            (Variant::OneChangeBehind, Fault::Restored) => context.undoable_writes >= 2,
             (Variant::AfterRequest | Variant::OneChangeBehind, _) => false,
         }
     }
@@ -229,12 +258,13 @@ impl Injection {
             Fault::Throttled => is_request,
             Fault::Paused => is_request || context.is_in_process,
             Fault::Slow => self.point.kind != PointKind::Idle,
-            Fault::Lost | Fault::LateCommit => {
+            Fault::Lost | Fault::LateCommit | Fault::LateWrite => {
                 is_request && self.loss().is_some_and(|loss| context.is_write || !loss.needs_write())
             }
             Fault::Lagging => context.unseen_changes >= 1,
             Fault::Leftover => context.has_ephemerals,
             Fault::Crashed => context.is_in_process,
+            Fault::Restored => context.undoable_writes >= 1,
         }
     }
 
@@ -259,10 +289,15 @@ impl Injection {
             Fault::Paused | Fault::Throttled | Fault::Slow | Fault::Lagging => None,
             Fault::Lost => Some(Lost::Reply),
             Fault::LateCommit => Some(Lost::ReplyThenServerLags),
+            Fault::LateWrite => Some(Lost::RequestHeldByStall),
             Fault::Isolated | Fault::Crashed if self.variant == Variant::AfterRequest => Some(Lost::Reply),
-            Fault::Cut | Fault::Expired | Fault::Isolated | Fault::Leftover | Fault::Crashed | Fault::Outage => {
-                Some(Lost::Request)
-            }
+            Fault::Cut
+            | Fault::Expired
+            | Fault::Isolated
+            | Fault::Leftover
+            | Fault::Crashed
+            | Fault::Outage
+            | Fault::Restored => Some(Lost::Request),
         }
     }
 
@@ -279,7 +314,7 @@ impl Injection {
         let fault = Fault::ALL.into_iter().find(|known| known.name() == fault_name)?;
         let variant = if !rest.ends_with(SECOND_VARIANT_SUFFIX) {
             Variant::Basic
-        } else if fault == Fault::Lagging {
+        } else if matches!(fault, Fault::Lagging | Fault::Restored) {
             Variant::OneChangeBehind
         } else {
             Variant::AfterRequest
@@ -314,6 +349,11 @@ impl Injection {
             Fault::Leftover => format!("the session expired {when} {point}, and its nodes outlived it"),
             Fault::Crashed => format!("the process crashed {when} {point}"),
             Fault::Outage => format!("the ensemble went away {when} {point}"),
+            Fault::LateWrite => format!("{point} went to a stalled server, which applies it late"),
+            Fault::Restored if self.variant == Variant::OneChangeBehind => {
+                format!("a restore undid the newest write {when} {point}")
+            }
+            Fault::Restored => format!("the ensemble was restored from a backup {when} {point}"),
         }
     }
 }
@@ -340,6 +380,10 @@ impl FaultPlan {
                 names.split(',').map(Injection::parse).collect::<Option<_>>().map(|injections| Self { injections })
             }
         }
+    }
+
+    pub(crate) fn has(&self, fault: Fault) -> bool {
+        self.injections.iter().any(|injection| injection.fault == fault)
     }
 
     pub(crate) fn with_fault(&self, injection: Injection) -> Self {

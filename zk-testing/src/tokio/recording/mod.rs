@@ -180,9 +180,8 @@ impl Recording {
     ) -> Arc<Self> {
         // An outage can begin at a client's first connect. So first connects are fault points if
         // `explore` tries outages, or if this run's plan contains one.
-        let plans_outage = plan.injections.iter().any(|injection| injection.fault == Fault::Outage);
         Arc::new(Self {
-            records_first_connects: explores_outages || plans_outage,
+            records_first_connects: explores_outages || plan.has(Fault::Outage),
             plan,
             fault_point_limit,
             prints_panics,
@@ -307,12 +306,12 @@ impl Recording {
         }
     }
 
-    /// Records that a request delayed by `Fault::Slow` has reached the server. Returns the step to
+    /// Records that a request that a fault has delayed has reached the server. Returns the step to
     /// which its reply belongs.
-    pub(super) fn record_arrival(&self, sent: StepId) -> Option<StepId> {
+    pub(super) fn record_arrival(&self, sent: StepId, outcome: &str) -> Option<StepId> {
         let mut log = self.log();
         let (client, description) = log.steps.get(sent.0).map(|step| (step.client, step.description.text.clone()))?;
-        self.add_report_only_step(&mut log, client, &description, "")
+        self.add_report_only_step(&mut log, client, &description, outcome)
     }
 
     /// Records a request, unless no fault can be injected there or the run has failed.

@@ -5,7 +5,7 @@
 pub(crate) mod cluster;
 pub(crate) mod retries;
 
-use zk_testing::tokio::{Cluster, Explorer, Fault};
+use zk_testing::tokio::{Cluster, Explorer, Fault, explore};
 use zk_tokio::{Client, ErrorCode};
 
 use crate::support::{
@@ -42,6 +42,25 @@ pub(crate) fn assert_fault_finds_bug<F: Future<Output = TestResult>>(
     assert!(again.expect_err("the failure is reproducible").to_string().contains(message));
 
     explore_with_budget(usize::MAX, |cluster| test(cluster, Version::Corrected));
+}
+
+/// Asserts that the default faults miss a bug and `fault` finds it, that the failure is
+/// reproducible, and that the corrected version passes. Returns the report, whose first line must
+/// describe the fault with `description`.
+pub(crate) fn assert_optional_fault_finds_bug<F: Future<Output = TestResult>>(
+    test: impl Fn(Cluster, Version) -> F,
+    fault: Fault,
+    description: &str,
+) -> String {
+    let buggy = |cluster| test(cluster, Version::Buggy);
+    let explorer = Explorer::new().with(fault);
+    explore(buggy);
+    let failure = explorer.try_run(buggy).unwrap_err();
+    let again = Explorer::new().only(failure.name()).try_run(buggy).unwrap_err();
+    assert!(again.to_string().starts_with(&format!("failed in run 1 of 1: {description}")), "{again}");
+    explorer.run(|cluster| test(cluster, Version::Corrected));
+    println!("{failure}");
+    failure.to_string()
 }
 
 /// Returns the children that a node has now. The `sync` makes sure that they include nodes that
