@@ -8,18 +8,13 @@ use std::{
     future::Future,
     num::NonZeroU32,
     pin::pin,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
     task::{Context, Poll, Waker},
     time::{Duration, SystemTime},
 };
 
 use arbitrary::{Arbitrary, Result, Unstructured};
-use bytes::{BufMut, BytesMut};
 use zk_proto::{
-    Instant, LinkId, Machine, Wants,
+    Instant, Machine,
     client::{Builder, Client, ClockedDriver},
     code::{CreateMode, OpCode},
     path,
@@ -28,7 +23,10 @@ use zk_proto::{
     request::Op,
     wire::Text,
 };
-use zk_testing::server::{ConnectionId, Options, Server};
+use zk_testing::{
+    network::{Clock, Connection, Link, Network},
+    server::{Options, Server},
+};
 
 use super::client_server::put_frame;
 
@@ -304,38 +302,30 @@ fn fixed_clock() -> SystemTime {
 pub(super) struct ClientAndServer {
     pub(super) client: Client,
     driver: ClockedDriver,
-    server: Server,
-    link: Option<(LinkId, ConnectionId)>,
-    now: Instant,
-    /// A copy of `now` in nanoseconds, which the driver reads.
-    clock: Arc<AtomicU64>,
+    link: Link,
+    network: Network,
+    clock: Clock,
 }
 
 impl ClientAndServer {
     pub(super) fn new() -> Self {
         let (client, driver) = Builder::new("a").expect("a connect string").build([7; 32]);
-        let server = Server::new(Options::default(), 7);
-        let now = Instant::from_nanos(1);
-        let clock = Arc::new(AtomicU64::new(now.as_nanos()));
-        let nanos = clock.clone();
-        let driver = driver.with_clock(move || Instant::from_nanos(nanos.load(Ordering::Relaxed)));
-        Self { client, driver, server, link: None, now, clock }
+        let network = Network::new(Server::new(Options::default(), 7));
+        let clock = Clock::new(Instant::from_nanos(1));
+        Self { client, driver: clock.lend_to(driver), link: Link::default(), network, clock }
     }
 
     /// Creates nodes in another session, which is never closed, because that would delete its
     /// ephemeral nodes.
     fn create_foreign_nodes(&mut self, u: &mut Unstructured<'_>) -> Result<()> {
-        let mut input = BytesMut::new();
-        put_frame(
-            &mut input,
-            None,
-            &ConnectRequest { timeout_ms: 40_000, read_only: Some(false), ..Default::default() },
-        );
+        let mut connection = Connection::default();
+        let input = &mut connection.to_server;
+        put_frame(input, None, &ConnectRequest { timeout_ms: 40_000, read_only: Some(false), ..Default::default() });
         let mut create = |path: &str, data: Vec<u8>, mode: CreateMode| {
             let path = Some(Text::from(path));
             let data = Some(data.into());
             let acl = Some(Acl::open());
-            put_frame(&mut input, Some(OpCode::Create), &CreateRequest { path, data, acl, mode });
+            put_frame(input, Some(OpCode::Create), &CreateRequest { path, data, acl, mode });
         };
         create("/r", NodeData::arbitrary(u)?.0, CreateMode::Persistent);
         for _ in 0..MAX_FOREIGN_NODES {
@@ -353,18 +343,17 @@ impl ClientAndServer {
                 create(&path, NodeData::arbitrary(u)?.0, mode);
             }
         }
-        let connection = self.server.connect(([127, 0, 0, 2], 50_000).into(), self.now);
-        self.server.handle_input(connection, &mut input, self.now);
-        assert!(input.is_empty(), "the server left input unread");
+        self.network.serve(&mut connection, self.clock.get());
+        assert!(connection.to_server.is_empty(), "the server left input unread");
         Ok(())
     }
 
     /// Drives client and server until `future` completes. `choice` is only for the panic message.
     pub(super) fn block_on<F: Future>(&mut self, choice: u8, future: F) -> F::Output {
         let mut future = pin!(future);
-        let begin = self.now;
+        let begin = self.clock.get();
         let mut cx = Context::from_waker(Waker::noop());
-        while self.now.saturating_since(begin) < TIME_LIMIT {
+        while self.clock.get().saturating_since(begin) < TIME_LIMIT {
             if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
                 return output;
             }
@@ -373,64 +362,24 @@ impl ClientAndServer {
         panic!("recipe {choice} does not terminate");
     }
 
-    fn update_connection(&mut self) {
-        let wanted = match self.driver.wants() {
-            Wants::Link { id, .. } => Some(id),
-            Wants::Offline | Wants::Nothing(_) => None,
-        };
-        if self.link.map(|(id, _)| id) != wanted {
-            if let Some((_, old)) = self.link.take() {
-                self.server.handle_disconnected(old);
-            }
-            if let Some(id) = wanted {
-                self.link = Some((id, self.server.connect(([127, 0, 0, 1], 50_000).into(), self.now)));
-                self.driver.handle_connected(id, self.now);
-            }
-        }
-    }
-
     /// Runs one iteration of the event loop. Advances time if there was nothing to do.
     fn run_once(&mut self, cx: &mut Context<'_>) {
-        self.update_connection();
-        let has_moved_bytes = self.exchange_bytes();
-        let has_more_work = self.driver.poll_work(cx, self.now).is_ready();
+        let now = self.clock.get();
+        let has_moved_bytes = self.link.exchange(&mut self.driver, &mut self.network, now);
+        let has_more_work = self.driver.poll_work(cx, now).is_ready();
         if !has_moved_bytes && !has_more_work {
             self.advance_to_next_timer();
         }
     }
 
-    /// Passes requests to the server, and its output back. Returns whether there were any bytes.
-    fn exchange_bytes(&mut self) -> bool {
-        let Some((id, connection)) = self.link else { return false };
-        let mut to_server = BytesMut::new();
-        while let Some(transmit) = self.driver.poll_transmit(id, self.now) {
-            to_server.put(transmit);
-        }
-        let has_sent = !to_server.is_empty();
-        self.server.handle_input(connection, &mut to_server, self.now);
-
-        let mut to_client = BytesMut::new();
-        while let Some(ready) = self.server.poll_ready() {
-            while let Some(bytes) = self.server.poll_transmit(ready) {
-                // Discard the replies to the session of `create_foreign_nodes`.
-                if ready == connection {
-                    to_client.extend_from_slice(&bytes);
-                }
-            }
-        }
-        let has_received = !to_client.is_empty();
-        self.driver.handle_input(id, &mut to_client, self.now);
-        has_sent || has_received
-    }
-
     fn advance_to_next_timer(&mut self) {
-        let due = [self.driver.poll_timeout(), self.server.poll_timeout()].into_iter().flatten().min();
+        let due = [self.driver.poll_timeout(), self.network.poll_timeout()].into_iter().flatten().min();
         // Always advance a little, so that a hanging call reaches `TIME_LIMIT` even without timers.
-        let earliest = self.now + Duration::from_millis(1);
-        self.now = due.unwrap_or(earliest).max(earliest);
-        self.clock.store(self.now.as_nanos(), Ordering::Relaxed);
-        self.server.handle_timeout(self.now);
-        self.driver.handle_timeout(self.now);
+        let earliest = self.clock.get() + Duration::from_millis(1);
+        let now = due.unwrap_or(earliest).max(earliest);
+        self.clock.set(now);
+        self.network.handle_timeout(now);
+        self.driver.handle_timeout(now);
     }
 }
 

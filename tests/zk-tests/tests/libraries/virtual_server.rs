@@ -4,7 +4,6 @@ use std::{
     cell::{RefCell, RefMut},
     io::{self, ErrorKind, Read, Write},
     rc::Rc,
-    sync::{Arc, Mutex},
     time::Duration,
 };
 
@@ -12,7 +11,8 @@ use bytes::{Buf, BytesMut};
 use zk_proto::{Config, ConnectString, Instant, Machine, Next, Pump, Session};
 use zk_testing::{
     Server,
-    server::{ConnectionId, Options},
+    network::{Clock, Connection, Network},
+    server::Options,
 };
 
 /// Streams block at random, so one `Next::Wait` does not prove that there is no input. After this
@@ -30,8 +30,8 @@ pub(crate) fn session(servers: &str) -> Session<u32> {
 /// A handle to the server and its clock, shared by all streams.
 #[derive(Clone)]
 pub(crate) struct VirtualServer {
-    inner: Rc<RefCell<Server>>,
-    now: Arc<Mutex<Instant>>,
+    network: Rc<RefCell<Network>>,
+    clock: Clock,
 }
 
 #[derive(Debug)]
@@ -70,33 +70,30 @@ impl Default for StreamBehaviour {
 /// A stream to the server. Like a real socket, it can block, and read or write only a part.
 pub(crate) struct Stream {
     server: VirtualServer,
-    connection: ConnectionId,
+    connection: Connection,
     behaviour: StreamBehaviour,
     /// Decides which calls would block: about every other one, in an irregular order.
     random: u32,
     unflushed: BytesMut,
-    to_server: BytesMut,
-    to_client: BytesMut,
 }
 
 impl VirtualServer {
     pub(crate) fn new() -> Self {
-        let server = Rc::new(RefCell::new(Server::new(Options::default(), 1)));
-        Self { inner: server, now: Arc::new(Mutex::new(Instant::ORIGIN)) }
+        let network = Network::new(Server::new(Options::default(), 1));
+        Self { network: Rc::new(network.into()), clock: Clock::new(Instant::ORIGIN) }
     }
 
     pub(crate) fn now(&self) -> Instant {
-        *self.now.lock().unwrap()
+        self.clock.get()
     }
 
     /// Returns the clock for a client's driver.
     pub(crate) fn clock(&self) -> impl Fn() -> Instant + Send + Sync + use<> {
-        let now = self.now.clone();
-        move || *now.lock().unwrap()
+        self.clock.reader()
     }
 
-    pub(crate) fn state(&self) -> RefMut<'_, Server> {
-        self.inner.borrow_mut()
+    pub(crate) fn state(&self) -> RefMut<'_, Network> {
+        self.network.borrow_mut()
     }
 
     /// Takes one turn, and then dials or lets time pass, as the pump says.
@@ -110,9 +107,7 @@ impl VirtualServer {
     }
 
     pub(crate) fn advance(&self, time: Duration) {
-        let now = self.now() + time;
-        *self.now.lock().unwrap() = now;
-        self.inner.borrow_mut().handle_timeout(now);
+        self.state().handle_timeout(self.clock.advance(time));
     }
 
     /// Runs the machine and advances the time until it has opened a connection.
@@ -129,16 +124,9 @@ impl VirtualServer {
     }
 
     pub(crate) fn dial(&self, behaviour: StreamBehaviour) -> Stream {
-        let connection = self.inner.borrow_mut().connect(([127, 0, 0, 1], 50_000).into(), self.now());
-        Stream {
-            server: self.clone(),
-            connection,
-            behaviour,
-            random: 1,
-            unflushed: BytesMut::new(),
-            to_server: BytesMut::new(),
-            to_client: BytesMut::new(),
-        }
+        let mut connection = Connection::default();
+        self.state().accept(&mut connection, self.now());
+        Stream { server: self.clone(), connection, behaviour, random: 1, unflushed: BytesMut::new() }
     }
 
     /// Calls [`Pump::turn`] until the machine is idle or has ended.
@@ -187,16 +175,13 @@ impl Read for Stream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.inject_error()?;
         // The server has no thread. It handles the written bytes now, when the client reads.
-        let mut server = self.server.inner.borrow_mut();
-        server.handle_input(self.connection, &mut self.to_server, self.server.now());
-        while let Some(bytes) = server.poll_transmit(self.connection) {
-            self.to_client.extend_from_slice(&bytes);
+        let is_open = self.server.state().serve(&mut self.connection, self.server.now());
+        let to_client = &mut self.connection.to_client;
+        if to_client.is_empty() {
+            return if is_open { Err(ErrorKind::WouldBlock.into()) } else { Ok(0) };
         }
-        if self.to_client.is_empty() {
-            return if server.wants_close(self.connection) { Ok(0) } else { Err(ErrorKind::WouldBlock.into()) };
-        }
-        let count = self.to_client.len().min(buffer.len()).min(self.behaviour.chunk_size);
-        self.to_client.copy_to_slice(&mut buffer[..count]);
+        let count = to_client.len().min(buffer.len()).min(self.behaviour.chunk_size);
+        to_client.copy_to_slice(&mut buffer[..count]);
         Ok(count)
     }
 }
@@ -205,7 +190,7 @@ impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.inject_error()?;
         let count = bytes.len().min(self.behaviour.chunk_size);
-        let buffer = if self.behaviour.needs_flush { &mut self.unflushed } else { &mut self.to_server };
+        let buffer = if self.behaviour.needs_flush { &mut self.unflushed } else { &mut self.connection.to_server };
         buffer.extend_from_slice(&bytes[..count]);
         Ok(count)
     }
@@ -214,7 +199,7 @@ impl Write for Stream {
         while !self.unflushed.is_empty() {
             self.inject_error()?;
             let count = self.unflushed.len().min(self.behaviour.chunk_size);
-            self.to_server.extend_from_slice(&self.unflushed.split_to(count));
+            self.connection.to_server.extend_from_slice(&self.unflushed.split_to(count));
         }
         Ok(())
     }
@@ -222,6 +207,6 @@ impl Write for Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        self.server.inner.borrow_mut().handle_disconnected(self.connection);
+        self.server.state().close(&self.connection);
     }
 }

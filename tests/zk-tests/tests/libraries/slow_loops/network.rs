@@ -14,7 +14,7 @@ use std::{
     net::{TcpListener, TcpStream},
     rc::Rc,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
     task::{Wake, Waker},
@@ -22,20 +22,23 @@ use std::{
     time::Duration,
 };
 
-use bytes::{BufMut, BytesMut};
+use bytes::BufMut;
 use rustls::ServerConnection;
 use zk_proto::{
-    Instant, Machine, Session, Wants,
+    Instant, Machine, Session,
     request::{Create2, Request, SetData, Version},
     session::SubmitOptions,
 };
 use zk_testing::{
-    Identity, Server,
-    server::{ConnectionId, Options},
+    Identity,
+    network::{Connection, Link},
 };
 
 use super::Conditions;
-use crate::tls::pair::{ServerProtocol, tls_server};
+use crate::{
+    tls::pair::{ServerProtocol, tls_server},
+    virtual_server::{VirtualServer, session},
+};
 
 pub(super) const WATCHED_PATH: &str = "/watched";
 pub(super) const WRITTEN_PATH: &str = "/written";
@@ -44,7 +47,6 @@ pub(super) const WRITTEN_PATH: &str = "/written";
 #[derive(Clone)]
 pub(super) struct Network {
     state: Rc<RefCell<State>>,
-    now: Arc<Mutex<Instant>>,
     woken: Arc<WakeFlag>,
     /// Accepts the connections of the loops that open real sockets.
     listener: Rc<TcpListener>,
@@ -53,14 +55,13 @@ pub(super) struct Network {
 struct State {
     /// Limits the bytes that the client may send in one write, and in one pass.
     conditions: Conditions,
-    server: Server,
-    connection: ConnectionId,
+    server: VirtualServer,
+    /// The client's connection, as plain text.
+    connection: Connection,
     tls: Option<ServerConnection>,
     dials: usize,
     /// What the client has written in this pass.
     to_server: Vec<u8>,
-    /// Plain text that the server has not handled yet.
-    server_input: BytesMut,
     to_client: VecDeque<u8>,
     /// Whether a write has returned `WouldBlock` since the last `take_wakeup`.
     was_blocked: bool,
@@ -68,7 +69,7 @@ struct State {
     concurrent_call: Option<Box<dyn FnOnce() + Send>>,
     /// The session that changes the watched node, and its connection.
     helper: Session<u32>,
-    helper_connection: ConnectionId,
+    helper_link: Link,
 }
 
 #[derive(Default)]
@@ -82,34 +83,27 @@ impl Wake for WakeFlag {
 
 impl Network {
     pub(super) fn new(conditions: Conditions, identity: Option<&Identity>) -> Self {
-        let now = Instant::ORIGIN;
-        let mut server = Server::new(Options::default(), 1);
         let tls = identity.map(|identity| {
             let ServerProtocol::Tls(config) = tls_server(identity, None) else { unreachable!() };
             ServerConnection::new(config).unwrap()
         });
         let mut state = State {
             conditions,
-            connection: server.connect(([127, 0, 0, 1], 1).into(), now),
-            helper_connection: server.connect(([127, 0, 0, 1], 2).into(), now),
-            server,
+            server: VirtualServer::new(),
+            connection: Connection::default(),
             tls,
             dials: 0,
             to_server: Vec::new(),
-            server_input: BytesMut::new(),
             to_client: VecDeque::new(),
             was_blocked: false,
             concurrent_call: None,
-            helper: crate::virtual_server::session("zk1"),
+            helper: session("zk1"),
+            helper_link: Link::default(),
         };
-        state.helper.handle_timeout(now);
-        let Wants::Link { id, .. } = state.helper.wants() else { panic!("a new session wants a link") };
-        state.helper.handle_connected(id, now);
-        state.submit(&Create2::new(WATCHED_PATH, b""), now);
-        state.submit(&Create2::new(WRITTEN_PATH, b""), now);
+        state.submit(&Create2::new(WATCHED_PATH, b""));
+        state.submit(&Create2::new(WRITTEN_PATH, b""));
         Self {
             state: Rc::new(RefCell::new(state)),
-            now: Arc::new(Mutex::new(now)),
             woken: Arc::default(),
             listener: Rc::new(TcpListener::bind("127.0.0.1:0").unwrap()),
         }
@@ -141,16 +135,15 @@ impl Network {
 
     pub(super) fn has_client_session(&self) -> bool {
         // One session is always the helper's.
-        self.state.borrow().server.sessions().len() > 1
+        self.state.borrow().server.state().sessions().len() > 1
     }
 
     pub(super) fn now(&self) -> Instant {
-        *self.now.lock().unwrap()
+        self.state.borrow().server.now()
     }
 
     pub(super) fn clock(&self) -> impl Fn() -> Instant + Send + Sync + use<> {
-        let now = self.now.clone();
-        move || *now.lock().unwrap()
+        self.state.borrow().server.clock()
     }
 
     pub(super) fn waker(&self) -> Waker {
@@ -160,17 +153,13 @@ impl Network {
     /// Lets the server answer what the client has written. Then lets time pass.
     pub(super) fn advance(&self, time: Duration) {
         let mut state = self.state.borrow_mut();
-        state.answer_client(self.now());
-        let now = self.now() + time;
-        *self.now.lock().unwrap() = now;
-        state.server.handle_timeout(now);
-        state.run_helper(now);
+        state.answer_client();
+        state.server.advance(time);
+        state.run_helper();
     }
 
     pub(super) fn change_watched_node(&self) {
-        self.state
-            .borrow_mut()
-            .submit(&SetData { path: WATCHED_PATH, data: b"".into(), version: Version::Any }, self.now());
+        self.state.borrow_mut().submit(&SetData { path: WATCHED_PATH, data: b"".into(), version: Version::Any });
     }
 
     /// Returns whether a sleeping loop would wake up: its waker was called, the stream is ready, or
@@ -180,7 +169,7 @@ impl Network {
         // Each pass makes room for more bytes, so a stream that was blocked is now writable again.
         let is_writable = std::mem::take(&mut state.was_blocked);
         let is_woken = self.woken.0.swap(false, SeqCst);
-        is_woken || is_writable || !state.to_client.is_empty() || deadline.is_some_and(|due| due <= self.now())
+        is_woken || is_writable || !state.to_client.is_empty() || deadline.is_some_and(|due| due <= state.server.now())
     }
 
     /// Schedules `call` to run on another thread while the loop is inside its next
@@ -198,44 +187,37 @@ impl Network {
 
 impl State {
     /// Sends a request in the helper's session.
-    fn submit(&mut self, request: &impl Request, now: Instant) {
+    fn submit(&mut self, request: &impl Request) {
         self.helper.submit(request, 0, SubmitOptions::default()).unwrap();
-        self.run_helper(now);
+        self.run_helper();
     }
 
     /// Runs the helper's timers, and exchanges its bytes with the server. Discards its events.
-    fn run_helper(&mut self, now: Instant) {
+    fn run_helper(&mut self) {
+        let now = self.server.now();
         self.helper.handle_timeout(now);
-        let Wants::Link { id, .. } = self.helper.wants() else { panic!("the helper has lost its link") };
-        while let Some(transmit) = self.helper.poll_transmit(id, now) {
-            let mut bytes = BytesMut::new();
-            bytes.put(transmit);
-            self.server.handle_input(self.helper_connection, &mut bytes, now);
-            // The server has consumed the requests, so the same buffer can take the replies.
-            while let Some(reply) = self.server.poll_transmit(self.helper_connection) {
-                bytes.put(reply);
-            }
-            self.helper.handle_input(id, &mut bytes, now);
+        while self.helper_link.exchange(&mut self.helper, &mut self.server.state(), now) {
             while self.helper.poll_event().is_some() {}
         }
+        assert!(self.helper_link.id.is_some(), "the helper has lost its link");
     }
 
     /// Passes the client's bytes to the server and queues the replies, through TLS if that is on.
-    fn answer_client(&mut self, now: Instant) {
+    fn answer_client(&mut self) {
         self.receive_from_client();
-        self.server.handle_input(self.connection, &mut self.server_input, now);
+        self.server.state().serve(&mut self.connection, self.server.now());
         self.queue_server_output();
     }
 
     fn receive_from_client(&mut self) {
         let mut received = &self.to_server[..];
         match &mut self.tls {
-            None => self.server_input.put(received),
+            None => self.connection.to_server.put(received),
             Some(tls) => {
                 while !received.is_empty() && tls.read_tls(&mut received).unwrap() > 0 {
                     let mut plain = vec![0; tls.process_new_packets().unwrap().plaintext_bytes_to_read()];
                     tls.reader().read_exact(&mut plain).unwrap();
-                    self.server_input.put(&plain[..]);
+                    self.connection.to_server.put(&plain[..]);
                 }
             }
         }
@@ -243,13 +225,9 @@ impl State {
     }
 
     fn queue_server_output(&mut self) {
-        while let Some(bytes) = self.server.poll_transmit(self.connection) {
-            match &mut self.tls {
-                None => self.to_client.write_all(&bytes).unwrap(),
-                Some(tls) => tls.writer().write_all(&bytes).unwrap(),
-            }
-        }
-        let Some(tls) = &mut self.tls else { return };
+        let plain = self.connection.to_client.split();
+        let Some(tls) = &mut self.tls else { return self.to_client.extend(plain) };
+        tls.writer().write_all(&plain).unwrap();
         while tls.wants_write() {
             tls.write_tls(&mut self.to_client).unwrap();
         }
