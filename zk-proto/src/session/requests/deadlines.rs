@@ -173,9 +173,9 @@ mod tests {
         let mut deadlines = Deadlines::default();
         let checks = Cell::new(0);
         let unfinished = RequestId(0);
-        deadlines.add(unfinished, SHORT);
+        deadlines.add(unfinished, SHORT, false);
         for request in 1..=10_000 {
-            deadlines.add(RequestId(request), LONG);
+            deadlines.add(RequestId(request), LONG, false);
             // Limits enter the heap, `running`, only when they get a start time.
             deadlines.start_all(Instant::ORIGIN);
             let is_finished = |id: RequestId| {
@@ -197,11 +197,11 @@ mod tests {
     fn limits_of_finished_requests_do_not_pile_up_behind_many_unfinished_ones() {
         let mut deadlines = Deadlines::default();
         // Any number well above `MAX_IGNORED_STALE` would do.
-        (0..500).for_each(|request| deadlines.add(RequestId(request), SHORT));
+        (0..500).for_each(|request| deadlines.add(RequestId(request), SHORT, false));
         let is_finished = |id: RequestId| id >= RequestId(500);
 
         for request in 500..5_000 {
-            deadlines.add(RequestId(request), LONG);
+            deadlines.add(RequestId(request), LONG, false);
             deadlines.start_all(Instant::ORIGIN);
             deadlines.prune_finished(is_finished);
         }
