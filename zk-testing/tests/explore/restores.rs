@@ -102,3 +102,17 @@ fn a_lock_keeps_raising_its_tokens_and_leaves_no_node_after_restores() {
         Ok(())
     });
 }
+
+#[test]
+fn a_restore_at_the_close_undoes_the_last_write() {
+    Explorer::new().only("c2r2-restored").run(async |cluster: Cluster| -> TestResult {
+        set_up_nodes(&cluster, &[("/n", "")]).await?;
+        let client = cluster.connect().await?;
+        client.create("/n/a", b"").await?;
+
+        _ = client.close().await;
+
+        assert_eq!(child_count(&cluster, "/n"), 0);
+        Ok(())
+    });
+}

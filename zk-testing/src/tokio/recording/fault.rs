@@ -80,12 +80,17 @@ pub enum Fault {
     LateWrite,
     /// The ensemble is restored from a backup, which undoes writes that have succeeded. The backup
     /// has all writes of [reliable](crate::tokio::Cluster::reliable) clients, and none after the
-    /// last of these. If that undoes several writes, an additional run undoes only the newest.
+    /// last of these, so a write that a reliable one follows at once is never undone. If a restore
+    /// undoes several writes, an additional run undoes only the newest, and any that a fault has
+    /// delayed beyond it.
+    ///
+    /// A restore can undo a holder's node, so two holders of a lock can overlap until the first has
+    /// reconnected. Assert on fenced effects.
     ///
     /// All connections are cut, including those of reliable clients, and clients can reconnect at
-    /// once. Sessions that began after the backup are gone. Those that ended after it are back with
-    /// their ephemeral nodes, until they expire. Versions and sequence numbers are used again, but
-    /// zxids and fencing tokens keep rising, because a new epoch begins.
+    /// once. Sessions that began after the backup are gone. Those that ended after it, even reliable
+    /// ones, are back with their ephemeral nodes, until they expire. Versions and sequence numbers are
+    /// used again, but zxids and fencing tokens keep rising, because a new epoch begins.
     ///
     /// Only [`Explorer::with`](crate::tokio::Explorer::with) turns this fault on.
     Restored,
@@ -234,7 +239,8 @@ impl Injection {
         if self.point.kind == PointKind::FirstConnect {
             return self.fault == Fault::Outage && self.variant == Variant::Basic;
         }
-        if context.is_closing {
+        // The close may be the only point after a program's last write.
+        if context.is_closing && self.fault != Fault::Restored {
             return self.fault == Fault::Cut && self.variant == Variant::Basic;
         }
         match (self.variant, self.fault) {
