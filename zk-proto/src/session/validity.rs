@@ -53,8 +53,9 @@ impl<T, W: Clone> Session<T, W> {
         self.set_relies_on_proofs(is_holding);
     }
 
-    /// Returns whether a [holder](Self::set_holding) may rely on the session at `now`. That is so
-    /// during a short outage too, but never without `set_holding`, or once a close has begun.
+    /// Returns whether a [holder](Self::set_holding) may rely on the session at `now`. Except on
+    /// ClickHouse Keeper, it may during a short outage. It never may without `set_holding`, or once a
+    /// close has begun.
     ///
     /// This says nothing about your node, which another client may delete. Watch it, and read it
     /// again on each new connection.

@@ -100,6 +100,17 @@ fn new_dead_letters_are_as_private_as_their_queue_and_open_to_its_workers() {
 }
 
 #[test]
+fn a_reader_of_dead_letters_needs_no_rights_on_the_queue() {
+    record_recipes(async |env, _| {
+        create_queue(&env, "/q", &private()).await;
+        let dead = WorkQueue::new(&env.other_client, "/app/q").unwrap().dead_letters();
+        assert_eq!(dead.put(b"letter").await, Ok(()));
+
+        assert_eq!(dead.take().await.unwrap().ack().await, Ok(()));
+    });
+}
+
+#[test]
 fn an_item_that_runs_out_of_attempts_warns_even_if_the_client_closes_at_once() {
     record_recipes(async |env, recorder| {
         create_queue(&env, "/q", &private()).await;

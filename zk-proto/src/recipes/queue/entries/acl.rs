@@ -130,7 +130,7 @@ impl Store {
     }
 
     /// Returns the ACL for the node `new` of dead letters, or `None` if the client's default is no
-    /// more open than the node `origin` of their queue.
+    /// more open than the node `origin`, or comes from a rule for this path.
     ///
     /// Workers create the dead letters, so those that may delete items get `CREATE` and `WRITE` too.
     pub(crate) fn acl_of_dead_letters<'a>(
@@ -140,6 +140,10 @@ impl Store {
     ) -> BoxFuture<'a, Result<Option<Vec<Acl>>, Error>> {
         Box::pin(async move {
             let client = &self.client;
+            if client.default_acl().is_some_and(|default| default.override_for(&client.root().to_server(new)).is_some())
+            {
+                return Ok(None);
+            }
             let (_, acl) = in_one_session(client, |session| acl_to_copy(client, session, origin, new)).await?;
             let Some(acl) = acl else { return Ok(None) };
             if acl.iter().any(has_masked_digest) {

@@ -96,8 +96,10 @@ impl RawQueue {
         dead.has_custom_claims_path = false;
         dead.max_claims = None;
         dead.store.limit = None;
-        dead.store.origin = Some(self.store.path.clone());
-        dead.with_layout(self.layout, self.store.name_format)
+        let mut dead = dead.with_layout(self.layout, self.store.name_format);
+        // The parent of the claims follows that of the letters: their reader may have no rights on the queue.
+        dead.store.origin = Some(dead.store.path.clone());
+        dead
     }
 
     /// Returns where the reason of `item` is, if it can have one.
