@@ -78,7 +78,7 @@ fn a_holder_lapses_while_a_server_without_a_quorum_answers() {
 
     assert!(!may_work(&pair));
     assert!(pair.session().state().is_connected());
-    assert_eq!(pair.session().lapse_cause(pair.now), Lapse::NoQuorum);
+    assert_eq!(pair.session().lapse_cause(pair.now), Lapse::Throttled);
 }
 
 #[test]
@@ -119,10 +119,14 @@ fn keeper() -> Handshake {
 /// Returns a holder that has created an ephemeral node.
 fn holder_after(handshake: &Handshake) -> Pair {
     let mut pair = Pair::after_handshake(default_config(), handshake);
+    if handshake.read_only.is_none() {
+        // The session first reads the feature flags of a Keeper.
+        pair.answer_next(&data_body(&[0]));
+    }
     pair.submit(&Create2::new("/a", b"").mode(CreateMode::Ephemeral), 'a');
     pair.answer_next(&[&[0, 0, 0, 2, b'/', b'a'], &stat_body()[..]].concat());
     pair.with_session(|session| session.set_holding(true));
-    assert!(may_work(&pair));
+    assert!(may_work(&pair) && pair.session().metrics().ephemeral_bytes > 0);
     pair
 }
 
