@@ -20,11 +20,13 @@ const CALLS_PER_SECOND: usize = 10;
 /// instances, so a fair share is at most 20%.
 const MAX_PERCENT: usize = 50;
 
+/// It answers without the downstream service, so callers that hide all others would overload it.
+const INSTANCE_WITH_CACHE: &str = "host-1";
+
 /// The event happens to the instances. A call fails while their downstream service is down.
 pub(super) async fn call_instances(run: &Run) -> Fallible {
     let mut providers = Vec::new();
     for client in run.connect_clients(CALLERS).await? {
-        // The provider of the guide's chapter on membership.
         let directory = Discovery::new(&client, "/services")?.directory("orders")?;
         providers.push(directory.provider(Strategy::RoundRobin).max_hidden_percent(50));
     }
@@ -59,7 +61,7 @@ async fn busiest_percent_of_rounds(
         for provider in providers {
             let instance = provider.pick()?;
             *calls.entry(instance.id.clone()).or_default() += 1;
-            if !fleet.is_downstream_up() {
+            if !fleet.is_downstream_up() && instance.id != INSTANCE_WITH_CACHE {
                 provider.note_error(&instance);
             }
         }
