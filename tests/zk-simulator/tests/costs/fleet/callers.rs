@@ -14,7 +14,8 @@ use crate::{
 };
 
 const CALLERS: usize = 30;
-const CALLS_PER_SECOND: usize = 10;
+/// Enough for errors to hide every failing instance at the same time.
+const CALLS_PER_SECOND: usize = 100;
 
 /// The share of the calls above which an instance counts as overloaded. The smallest fleet has five
 /// instances, so a fair share is at most 20%.
