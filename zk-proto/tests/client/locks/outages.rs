@@ -64,6 +64,22 @@ fn a_waiter_fails_a_session_timeout_after_its_clients_guard_is_lost_and_deletes_
 }
 
 #[test]
+fn a_guard_that_returns_its_loss_long_after_the_outage_deletes_its_node() {
+    run_with_short_session(async |env| {
+        env.client.create("/l", b"").await.unwrap();
+        let guard = Lock::new(&env.client, "/l").unwrap().acquire().await.unwrap();
+        env.while_disconnected(env.sleep_ms(8_000)).await;
+        env.sleep_ms(60_000).await;
+        assert_eq!(env.children("/l").len(), 1);
+
+        assert_eq!(guard.lost().await, Loss::Presumed);
+        env.sleep_ms(100).await;
+
+        assert_eq!(env.children("/l").len(), 0);
+    });
+}
+
+#[test]
 fn a_guard_lost_while_the_driver_is_blocked_reports_a_late_confirmation() {
     // The session survives the shorter pause, and expires during the longer one.
     for (blocked_ms, checks_while_blocked) in [(8_000, true), (8_000, false), (30_000, true), (30_000, false)] {
