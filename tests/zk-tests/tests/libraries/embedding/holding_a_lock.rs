@@ -9,65 +9,34 @@ use zk_blocking::{Wait, recipes};
 use zk_proto::{
     Config, Machine, Pump, Session, Wants,
     request::{Delete, Version},
-    session::SubmitOptions,
+    session::{Event, SubmitOptions},
 };
 use zk_testing::{TestServer, ensemble::Builder};
 
-use super::bare_lock::{Lock, Process, Step};
-use crate::virtual_server::{self, Stream, StreamBehaviour, VirtualServer};
+use super::{
+    bare_lock::{Lock, Process, Step},
+    virtual_process::{Handler, SETTLE_TIME, VirtualProcess},
+};
+use crate::virtual_server::{self, StreamBehaviour, VirtualServer};
 
-/// Long enough for an abandoned session to expire.
-const SETTLE_TIME: Duration = Duration::from_secs(20);
+impl Handler for Lock {
+    type Tag = Step;
+    const READ_BYTES: usize = 16;
 
-/// The example's lock, in virtual time.
-struct Contender {
-    server: VirtualServer,
-    session: Session<Step, ()>,
-    lock: Lock,
-    pump: Pump<Stream>,
+    fn handle_event(&mut self, event: Event<Step, ()>, session: &mut Session<Step, ()>) {
+        self.handle(event, session).unwrap();
+    }
 }
+
+type Contender = VirtualProcess<Lock>;
 
 impl Contender {
     fn start(server: &VirtualServer) -> Self {
-        let session = Session::new(Config::new("zk".parse().unwrap()), [7; 32]);
-        Self { server: server.clone(), session, lock: Lock::new("/lock"), pump: Pump::default() }
-    }
-
-    fn step(&mut self) {
-        // With small reads, a reply takes several steps, so that a fault can come before its end.
-        let behaviour = StreamBehaviour { chunk_size: 16, blocks_at_random: false, ..StreamBehaviour::default() };
-        self.server.step(&mut self.session, &mut self.pump, behaviour);
-        while let Some(event) = self.session.poll_event() {
-            self.lock.handle(event, &mut self.session).unwrap();
-        }
-    }
-
-    fn settle(&mut self) {
-        let end = self.server.now() + SETTLE_TIME;
-        while self.server.now() < end {
-            self.step();
-        }
+        Self::new(server, Lock::new("/lock"))
     }
 
     fn is_holder(&self) -> bool {
-        self.lock.is_held(&self.session, self.server.now())
-    }
-
-    fn nodes(&self) -> Vec<String> {
-        let mut sessions = self.server.state().sessions().into_iter();
-        sessions.find(|session| Some(session.id) == self.session.id()).map_or_default(|session| session.ephemerals)
-    }
-
-    fn disconnect(&mut self) {
-        if let Wants::Link { id, .. } = self.session.wants() {
-            self.session.handle_disconnected(id, self.server.now());
-        }
-    }
-
-    fn expire(&mut self) {
-        if let Some(id) = self.session.id() {
-            self.server.state().expire(id);
-        }
+        self.handler.is_held(&self.session, self.server.now())
     }
 }
 

@@ -1,62 +1,37 @@
 //! The documented handler that keeps an ephemeral node with a bare session, in virtual time.
 
-use std::time::Duration;
-
 use zk_proto::{
-    Config, End, Machine, Pump, Session, State, Wants,
+    End, Pump, Session, State,
     request::{Delete, Version},
-    session::SubmitOptions,
+    session::{Event, SubmitOptions},
 };
 
-use super::ephemeral_node::{Step, keep_node};
-use crate::virtual_server::{self, Stream, StreamBehaviour, VirtualServer};
+use super::{
+    ephemeral_node::{Step, keep_node},
+    virtual_process::{Handler, VirtualProcess},
+};
+use crate::virtual_server::{self, StreamBehaviour, VirtualServer};
 
-/// Long enough for an abandoned session to expire.
-const SETTLE_TIME: Duration = Duration::from_secs(20);
+struct KeepNode;
 
-struct Process {
-    server: VirtualServer,
-    session: Session<Step, ()>,
-    pump: Pump<Stream>,
+impl Handler for KeepNode {
+    type Tag = Step;
+    const READ_BYTES: usize = 4;
+
+    fn handle_event(&mut self, event: Event<Step, ()>, session: &mut Session<Step, ()>) {
+        keep_node(event, session).unwrap();
+    }
 }
+
+type Process = VirtualProcess<KeepNode>;
 
 impl Process {
     fn start(server: &VirtualServer) -> Self {
-        let session = Session::new(Config::new("zk".parse().unwrap()), [7; 32]);
-        Self { server: server.clone(), session, pump: Pump::default() }
-    }
-
-    fn step(&mut self) {
-        while let Some(event) = self.session.poll_event() {
-            keep_node(event, &mut self.session).unwrap();
-        }
-        // With small reads, a reply takes several steps, so that a fault can come before its end.
-        let behaviour = StreamBehaviour { chunk_size: 4, blocks_at_random: false, ..StreamBehaviour::default() };
-        self.server.step(&mut self.session, &mut self.pump, behaviour);
-    }
-
-    fn settle(&mut self) {
-        let end = self.server.now() + SETTLE_TIME;
-        while self.server.now() < end {
-            self.step();
-        }
+        Self::new(server, KeepNode)
     }
 
     fn owns_node(&self) -> bool {
-        let sessions = self.server.state().sessions();
-        sessions.iter().any(|session| Some(session.id) == self.session.id() && session.ephemerals == ["/member"])
-    }
-
-    fn disconnect(&mut self) {
-        if let Wants::Link { id, .. } = self.session.wants() {
-            self.session.handle_disconnected(id, self.server.now());
-        }
-    }
-
-    fn expire(&mut self) {
-        if let Some(id) = self.session.id() {
-            self.server.state().expire(id);
-        }
+        self.nodes() == ["/member"]
     }
 }
 

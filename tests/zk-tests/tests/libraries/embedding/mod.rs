@@ -44,6 +44,7 @@ mod pages;
 mod session_loops;
 mod symptoms;
 mod through_a_proxy;
+mod virtual_process;
 mod without_poll_work;
 
 use std::{
