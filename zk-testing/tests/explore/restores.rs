@@ -4,7 +4,7 @@ use zk_testing::{
     size::sized,
     tokio::{Cluster, Explorer, Fault},
 };
-use zk_tokio::recipes::Lock;
+use zk_tokio::recipes::{KeptNode, Lock};
 
 use crate::support::{
     Version, assert_optional_fault_finds_bug,
@@ -115,4 +115,22 @@ fn a_restore_at_the_close_undoes_the_last_write() {
         assert_eq!(child_count(&cluster, "/n"), 0);
         Ok(())
     });
+}
+
+#[test]
+fn known_fault_a_restore_brings_back_the_late_copy_of_a_removed_kept_node() {
+    for (run, nodes_left) in [("c2r1-late-write", 0), ("c2r1-late-write,c2i1-restored-after", 1)] {
+        Explorer::new().only(run).run(async |cluster: Cluster| -> TestResult {
+            set_up_nodes(&cluster, &[("/members", "")]).await?;
+            let client = cluster.connect().await?;
+            let kept = KeptNode::new(&client, "/members/me")?.keep();
+            kept.established().await?;
+
+            kept.remove().await?;
+            sleep_secs(300).await;
+
+            assert_eq!(child_count(&cluster, "/members"), nodes_left);
+            Ok(())
+        });
+    }
 }
