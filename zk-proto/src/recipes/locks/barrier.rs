@@ -223,7 +223,7 @@ impl Barrier {
         match self.client.delete(&self.path).await {
             Ok(()) => Ok(DeleteOutcome::NodeGone),
             Err(error) if error.is_server_code(ErrorCode::NoNode) => Ok(DeleteOutcome::NodeGone),
-            Err(error) if Witness::remove_all(&self.client, &self.path, &error).await => Ok(DeleteOutcome::Retry),
+            Err(error) if Witness::remove_all(&self.client, &self.path, &error).await? => Ok(DeleteOutcome::Retry),
             Err(error) => wait_if_retryable(&self.client, error).await.map(|()| DeleteOutcome::Retry),
         }
     }

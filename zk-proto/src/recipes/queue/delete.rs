@@ -251,7 +251,7 @@ impl Deletion {
     }
 
     async fn handle_refusal(&self, error: Error) -> Result<DeleteOutcome, Error> {
-        if Witness::remove_all(&self.store.client, self.item.path(), &error).await {
+        if Witness::remove_all(&self.store.client, self.item.path(), &error).await? {
             return Ok(DeleteOutcome::Retry);
         }
         match (failed_operation(&error), &self.store.receipts_path) {

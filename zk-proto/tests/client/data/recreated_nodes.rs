@@ -202,3 +202,40 @@ fn a_client_that_can_pin_nothing_deletes_nodes_that_another_has_pinned() {
         assert_eq!(env.children("/jobs"), [""; 0]);
     });
 }
+
+#[test]
+fn a_delete_that_may_not_remove_a_pin_fails_with_no_auth() {
+    for denied in [Perms::READ, Perms::DELETE] {
+        run(async |env| {
+            env.client.create("/app", b"").await.unwrap();
+            let barrier = Barrier::new(&env.client, "/app/barrier").unwrap();
+            barrier.set().await.unwrap();
+            let work = WorkQueue::new(&env.client, "/work").unwrap();
+            work.put(b"item").await.unwrap();
+            let delivery = work.take().await.unwrap();
+            for (parent, node) in [("/app", "/app/barrier"), ("/work/entries", delivery.item().path())] {
+                pin_children(&env, parent).await;
+                env.forbid(node, denied).await;
+            }
+
+            assert_eq!(barrier.remove().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+            assert_eq!(delivery.ack().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+        });
+    }
+}
+
+#[test]
+fn an_update_that_loses_access_to_a_pinned_node_fails_with_no_auth() {
+    run(async |env| {
+        env.client.multi().create("/jobs", b"").create("/jobs/1", b"").await.unwrap();
+        pin_children(&env, "/jobs").await;
+
+        let deleted = update(&env.client, "/jobs/1", |_| {
+            // The same session applies this before the update's next request.
+            drop(env.client.set_acl("/jobs/1", &[Acl::anyone(Perms::ADMIN)]).send());
+            Change::Delete
+        });
+
+        assert_eq!(deleted.await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+    });
+}

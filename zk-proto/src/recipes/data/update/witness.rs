@@ -196,11 +196,20 @@ impl Witness {
 
     /// Deletes the witnesses of a node whose delete has failed with `error`. Returns whether a
     /// retry can succeed. Their clients read the node again.
-    pub(in crate::recipes) fn remove_all<'a>(client: &'a Client, path: &'a str, error: &Error) -> BoxFuture<'a, bool> {
+    ///
+    /// # Errors
+    ///
+    /// `NoAuth` if an ACL prevents that. `NotEmpty` would blame children that the program may never
+    /// have created.
+    pub(in crate::recipes) fn remove_all<'a>(
+        client: &'a Client,
+        path: &'a str,
+        error: &Error,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
         let has_children = error.code() == Some(ErrorCode::NotEmpty);
         Box::pin(async move {
             if !has_children {
-                return false;
+                return Ok(false);
             }
             let removed = async {
                 let (names, _) = client.get_children(path).await?;
@@ -210,7 +219,10 @@ impl Witness {
                 let deletes = names.iter().map(|name| Op::delete(child(path, name), None));
                 Ok::<_, Error>(names.is_empty() || client.multi().ops(deletes).expect_acl_error().await.map(|_| true)?)
             };
-            removed.await.unwrap_or_else(|error| error.code() == Some(ErrorCode::NoNode) || error.is_transient())
+            removed.await.or_else(|error| match error.code() {
+                Some(ErrorCode::NoAuth) => Err(error.into_single()),
+                code => Ok(code == Some(ErrorCode::NoNode) || error.is_transient()),
+            })
         })
     }
 
@@ -222,8 +234,7 @@ impl Witness {
         error: Error,
         retries: &RetryLoop<'_>,
     ) -> Result<WriteAttempt<T>, Error> {
-        let removed = async { Ok(Self::remove_all(client, path, &error).await) };
-        match retries.within_deadline(removed).await? {
+        match retries.within_deadline(Self::remove_all(client, path, &error)).await? {
             Some(true) => Ok(WriteAttempt::Conflict),
             Some(false) => Err(error),
             None => Ok(WriteAttempt::TimedOut),

@@ -126,7 +126,7 @@ impl StepContext {
             match self.delete(&self.path, expected_version(&stat)).await {
                 // Another client has written to the node or replaced it: check it again.
                 Err(error) if error.is_server_code(ErrorCode::BadVersion) => {}
-                Err(error) if Witness::remove_all(&self.client, &self.path, &error).await => {}
+                Err(error) if Witness::remove_all(&self.client, &self.path, &error).await? => {}
                 deleted => return deleted,
             }
         }
