@@ -595,7 +595,10 @@ impl<'a> Operation for Call<'a, Delete<'a>, ()> {
     type Output = ();
 
     fn send(&self, resend: Option<ResendOptions>) -> impl Future<Output = Result<(), Error>> + Send {
-        self.attempt(resend).into_future()
+        let attempt = self.attempt(resend);
+        // A lost resend must not fail the queued ones, or each disconnect would make a whole burst
+        // check its nodes again.
+        if resend.is_some() { attempt.retried_unless_closing() } else { attempt }.into_future()
     }
 
     async fn check(

@@ -265,10 +265,8 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
         // A write gives up after four disconnects. With a disconnect every 700 requests, the last
         // deletes wait through more than four. They must still succeed, because a request in the
         // send queue cannot have caused any of them.
-        // The offset of 10 just puts the first disconnect early in the burst. The disconnects end
-        // after six, because each one makes all lost deletes check their nodes again.
-        let is_lost = |position| position < 4_000 && position % 700 == 10;
-        env.set_fault_filter(move |position, _| is_lost(position).then_some(Fault::Disconnect(Lost::Reply)));
+        // The offset of 10 just puts the first disconnect early in the burst.
+        env.set_fault_filter(|position, _| (position % 700 == 10).then_some(Fault::Disconnect(Lost::Reply)));
 
         let deletes = Vec::from_iter(paths.into_iter().map(|path| {
             let client = env.client.clone();
@@ -279,6 +277,7 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
             assert_eq!(delete.await, Ok(()));
         }
         assert!(env.faults().len() > 4 && env.children("/t").is_empty(), "{:?}", env.faults());
+        eprintln!("REQUESTS {} {}", env.requests().len(), env.faults().len());
     });
 }
 
