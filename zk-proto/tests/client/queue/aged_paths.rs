@@ -3,6 +3,9 @@
 use std::{
     cell::{Cell, RefCell},
     convert::identity,
+    future::poll_fn,
+    pin::pin,
+    task::Poll,
 };
 
 use futures_util::future::join_all;
@@ -420,4 +423,30 @@ fn a_requeued_or_diverted_item_keeps_its_place() {
             assert_eq!(queue.take().await.unwrap().item().data(), "first");
         });
     }
+}
+
+/// An entry whose name can repeat is claimed first, and counted by a second write.
+#[test]
+fn a_take_skips_an_item_that_its_former_holder_acks_before_the_count() {
+    run(async |env| {
+        create_with_numbers_left(&env, "/q", 0).await;
+        let queue = |client| WorkQueue::new(client, "/q").unwrap().layout(WorkLayout::Curator).divert_after(8);
+        let (former, next) = (queue(&env.other_client), queue(&env.client));
+        former.put(b"job").await.unwrap();
+        let old = former.take().await.unwrap();
+        env.other_client.delete(old.claim()).await.unwrap();
+        let mut take = pin!(next.try_take());
+        // Stops polling the take once the server has created its claim.
+        poll_fn(|cx| {
+            if env.data(old.claim()).is_some() {
+                return Poll::Ready(());
+            }
+            take.as_mut().poll(cx).map(|taken| panic!("{taken:?}"))
+        })
+        .await;
+
+        assert_eq!(old.ack().await, Ok(()));
+
+        assert_matches!(take.await, Ok(None));
+    });
 }

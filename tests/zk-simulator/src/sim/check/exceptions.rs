@@ -82,7 +82,10 @@ exceptions! {
     ReplacedRoot: "replaced root or parent" in ["children-cache", "tree-cache"],
     /// The events before `Synced` lack a node that was deleted after its zxid, and recreated.
     ReplacedAfterSync: "node replaced after a sync" in ["children-cache", "tree-cache"],
-    /// After an operator has deleted its claim, a worker takes the next claim for its own.
+    /// After an operator has deleted its claim, a worker takes the next claim for its own, because
+    /// that is not counted, or not yet. The docs of `WorkQueue` say: "Until that event arrives, an ack
+    /// or a transaction succeeds". If the next worker counts claims, its "take continues with the
+    /// next item".
     FormerHolder: "former holder of a claim" in ["work-queues"],
     /// A worker claims an entry, but delivers the item of an earlier entry with that name.
     ReplacedEntry: "item of a replaced entry" in ["work-queues"],

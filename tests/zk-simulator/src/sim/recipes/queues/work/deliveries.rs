@@ -12,7 +12,7 @@ use zk_proto::{
     session::WatchedEventKind,
 };
 
-use super::{QueuePaths, WorkScript};
+use super::{QueuePaths, WorkScript, history::has_uncounted_claim};
 use crate::sim::check::exceptions::Exception;
 use crate::sim::recipes::counter;
 use crate::sim::recipes::queues::{SEQUENCE_DIGITS, item_text};
@@ -79,6 +79,7 @@ impl Worker<WorkScript> {
         if self.oracle(|oracle| oracle.is_alive(delivery.session())) {
             self.check_not_acked_before(delivery);
             self.check_no_other_holder(delivery);
+            self.check_counted(delivery);
         }
         self.record_delivered_item(paths, delivery.item());
     }
@@ -117,6 +118,17 @@ impl Worker<WorkScript> {
     /// A's delete fails.
     fn could_former_holder_ack(&self, delivery: &Delivery) -> bool {
         self.shared.ledger.borrow().operator_deletes.contains(delivery.claim())
+    }
+
+    /// Checks that a queue with a delivery limit has counted the claim, which stops a former holder.
+    fn check_counted(&self, delivery: &Delivery) {
+        let (entry, claim) = (delivery.item().path(), delivery.claim());
+        // After an operator's delete, the claim may be that of the next worker.
+        if delivery.count().is_none() || self.shared.ledger.borrow().operator_deletes.contains(claim) {
+            return;
+        }
+        let is_uncounted = self.oracle(|oracle| has_uncounted_claim(oracle, entry, claim, oracle.last()));
+        self.ensure(!is_uncounted, "uncounted", || format!("{entry} was delivered before its claim was counted"));
     }
 
     /// Checks that no other live worker holds the entry, unless an operator has deleted its claim.

@@ -113,10 +113,11 @@ impl Ledger {
         // `None` means that the entry had no claim.
         let owner = oracle.node_at(&claim_path, zxid_before).map(|claim| claim.owner);
         // Suppose that an operator deletes worker A's claim, and worker B claims the item. A may
-        // mistake B's claim for its own, and delete it. The check allows that only without
-        // `max_claims`. With that option, B has raised the entry's version, so A's transaction must
-        // fail.
-        let may_be_former_holder = script.max_claims.is_none() && self.operator_deletes.contains(&claim_path);
+        // mistake B's claim for its own, and delete it. The check allows that only until B has
+        // counted its claim, which raises the entry's version, so that A's transaction must fail.
+        // With `max_claims`, B gets no delivery before that.
+        let is_uncounted = script.max_claims.is_none() || has_uncounted_claim(oracle, &entry, &claim_path, zxid_before);
+        let may_be_former_holder = is_uncounted && self.operator_deletes.contains(&claim_path);
         let may_be_operator = self.operator_deletes.contains(&*change.path);
         let is_valid = owner == Some(transaction.session)
             || may_be_operator
@@ -198,4 +199,10 @@ fn entry_deleted_by(zxid: Zxid, script: &WorkScript, oracle: &Oracle) -> Option<
         is_deleted && script.paths.iter().any(|queue| path::parent(path) == Some(&queue.entries))
     })?;
     Some(entry.to_owned())
+}
+
+/// Returns whether, at `zxid`, the entry has a claim, and was not written with it or after it.
+pub(super) fn has_uncounted_claim(oracle: &Oracle, entry: &str, claim: &str, zxid: Zxid) -> bool {
+    let nodes = oracle.node_at(entry, zxid).zip(oracle.node_at(claim, zxid));
+    nodes.is_some_and(|(entry, claim)| entry.mzxid < claim.czxid)
 }
