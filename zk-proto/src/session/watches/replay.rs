@@ -21,7 +21,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{
     PathKey, Registry, Stage, WatchId, WireMode,
-    lists::{KindSet, List, PERSISTENT_LISTS, can_carry, persistent_kinds},
+    lists::{KindSet, List, ListSet, PERSISTENT_LISTS, can_carry, persistent_kinds},
 };
 use crate::{
     Instant, Zxid,
@@ -38,7 +38,7 @@ use crate::{
             send_queue::SendQueue,
         },
     },
-    wire::{Encoder, Text},
+    wire::{DecodeError, Decoder, Encoder, Text},
 };
 
 /// The size of a frame's length field and request header.
@@ -101,10 +101,12 @@ impl Replay {
         since: Zxid,
         limit_bytes: usize,
     ) -> Option<ReplayFrame> {
-        if let Some(frame) = self.to_resend.pop_front() {
-            return Some(frame);
-        }
         let watches = watches?;
+        while let Some(throttled) = self.to_resend.pop_front() {
+            if let Some(frame) = watches.update_throttled_frame(throttled) {
+                return Some(frame);
+            }
+        }
         let mut cursors = [&mut self.all_paths, &mut self.shared_paths].into_iter().flatten();
         cursors.find_map(|cursor| watches.next_replay_frame(cursor, since, limit_bytes))
     }
@@ -279,6 +281,69 @@ impl<W: Clone> Registry<W> {
     }
 }
 
+/// Updates a throttled frame for its resend, because later requests and events may have overtaken
+/// it. Before 3.9, an outdated frame would replace a newer watch on the same path.
+impl<W: Clone> Registry<W> {
+    /// Returns `None` if the frame has no watch left to set.
+    #[cold]
+    fn update_throttled_frame(&self, throttled: ReplayFrame) -> Option<ReplayFrame> {
+        let Ok((since, watches)) = decode_frame(&throttled.frame) else { return Some(throttled) };
+        if !matches!(throttled.purpose, Internal::SetWatches { .. }) {
+            // Any further entries are carriers from an earlier resend.
+            let (kind, path) = watches.first()?;
+            return self.single_watch_frame(throttled.purpose, *kind, path, since);
+        }
+        let mut frame = FrameBuilder::new(usize::MAX);
+        for (kind, path) in &watches {
+            // Otherwise the watch has fired, or was removed.
+            if self.lists_on_server(path).contains(List::of(*kind)) {
+                frame.try_add(*kind, path);
+            }
+        }
+        frame.finish(since)
+    }
+
+    /// Returns a frame that sets one watch, and behind it any carrier that the path has gained. The
+    /// server sets both in one step, so the carrier misses no change.
+    fn single_watch_frame(&self, purpose: Internal, kind: WatchKind, path: &str, since: Zxid) -> Option<ReplayFrame> {
+        let on_server = self.lists_on_server(path);
+        // A child tracker waits for the reply, even if its watch has fired.
+        if !on_server.contains(List::of(kind)) && !matches!(purpose, Internal::SetTrackerWatch(_)) {
+            return None;
+        }
+        let mut frame = FrameBuilder::new(usize::MAX);
+        frame.try_add(kind, path);
+        let carriers = persistent_kinds(on_server);
+        if can_carry(carriers, kind) {
+            for carrier in WatchKind::ALL.into_iter().filter(|carrier| carriers.contains(*carrier)) {
+                frame.try_add(carrier, path);
+            }
+        }
+        frame.finish(since).map(|frame| ReplayFrame { purpose, ..frame })
+    }
+
+    fn lists_on_server(&self, path: &str) -> ListSet {
+        self.paths.find(path).map_or(ListSet::EMPTY, |key| self.paths.get(key).on_server)
+    }
+}
+
+/// Returns the zxid of a `setWatches` or `setWatches2` frame, and its watches in wire order.
+fn decode_frame(frame: &[Bytes]) -> Result<(Zxid, Vec<(WatchKind, Text)>), DecodeError> {
+    let mut input = Decoder::new(frame.iter().flatten().skip(HEAD_BYTES).copied().collect());
+    let since = Zxid(input.long()?);
+    let mut watches = Vec::new();
+    for kind in WatchKind::ALL {
+        // `setWatches` ends after the one-shot lists.
+        if input.remaining() == 0 {
+            break;
+        }
+        for _ in 0..input.int()? {
+            watches.push((kind, input.required_text()?));
+        }
+    }
+    Ok((since, watches))
+}
+
 /// Encodes a `setWatches` request.
 struct FrameBuilder {
     /// Indexed by `WatchKind`, whose variants are in wire order.
@@ -398,8 +463,8 @@ fn last_byte_for(wire_mode: WireMode, op: OpCode) -> Option<u8> {
 /// Handles a `setWatches` that a busy server has throttled (refused), or not answered before a
 /// disconnect.
 ///
-/// The session resends a throttled frame unchanged, and pauses all other requests until then. But
-/// requests already in flight are answered while the frame's watches are not set. This has two
+/// The session resends a throttled frame with its zxid, and pauses all other requests until then.
+/// But requests already in flight are answered while the frame's watches are not set. This has two
 /// effects that callers can see:
 ///
 /// * A reply can show a change before the event for that change arrives.

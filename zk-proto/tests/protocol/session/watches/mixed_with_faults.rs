@@ -66,6 +66,33 @@ fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
     assert!(relative >= zxid_before_read && relative == throttled.relative_zxid(), "{relative}");
 }
 
+/// Before 3.9, the resent one-shot watch replaces the persistent watch that has overtaken it.
+#[test]
+fn a_throttled_set_watches_is_resent_with_the_carrier_that_has_overtaken_it() {
+    let mut pair = Pair::connected();
+    pair.watch(&persistent("/a"), 'p', "refused");
+    pair.watch(&GetData::new("/a"), 'o', "once");
+    let sent = pair.take_requests();
+    pair.refuse(&sent[0], ErrorCode::ThrottledOp);
+    pair.answer(&sent[1], &data_body(b""));
+    // The caller retries its addWatch, and the server throttles only the request ahead of that.
+    pair.watch(&persistent("/a"), 'p', "persistent");
+    let sent = pair.take_requests();
+    assert_eq!(ops(&sent), [OpCode::SetWatches, OpCode::AddWatch]);
+    pair.refuse(&sent[0], ErrorCode::ThrottledOp);
+    pair.answer(&sent[1], ADD_WATCH_OK);
+    pair.take_events();
+
+    let both = WatchPaths { data: vec!["/a".into()], persistent: vec!["/a".into()], ..WatchPaths::default() };
+    for _ in 0..2 {
+        pair.advance(SECOND);
+        let resent = pair.expect_request(OpCode::SetWatches2);
+        assert_eq!(resent.watch_paths(), both);
+        assert_eq!(resent.relative_zxid(), sent[0].relative_zxid());
+        pair.refuse(&resent, ErrorCode::ThrottledOp);
+    }
+}
+
 #[test]
 fn all_watches_are_set_separately_when_their_carrier_was_refused() {
     let mut pair = Pair::connected();

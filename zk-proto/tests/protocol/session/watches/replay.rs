@@ -4,7 +4,7 @@
 //! Suppose `/a` has changed in between. The server then fires a one-shot watch on `/a` at once. It
 //! does not do so for a persistent watch, so the session gives each of those a `Resync` event.
 
-use super::{NO_ZXID, persistent, recursive, register_watch, register_watch_on_missing_node, set_watch};
+use super::{NO_ZXID, persistent, recursive, register_watch, register_watch_on_missing_node, set_watch, unwatch};
 use crate::session::support::*;
 
 /// A busy server refuses setWatches with `ThrottledOp`. The session then defers those watches, and
@@ -173,6 +173,51 @@ fn a_persistent_watch_that_overtakes_a_throttled_replay_gets_a_resync() {
             assert_eq!(pair.take_events(), ["a: Ok", "new: Resync"]);
         }
     }
+}
+
+/// Before 3.9, the dropped watch would replace the new one on the server.
+#[test]
+fn a_throttled_replay_is_resent_without_a_watch_that_was_dropped() {
+    let mut pair = Pair::connected();
+    let old = set_watch(&mut pair, &GetData::new("/a"), "old");
+    register_watch(&mut pair, &GetData::new("/b"));
+    pair.reconnect();
+    let replay = pair.expect_request(OpCode::SetWatches);
+    unwatch(&mut pair, old);
+    pair.watch(&persistent("/a"), 'a', "new");
+    let sent = pair.take_requests();
+    assert_eq!(ops(&sent), [OpCode::RemoveWatches, OpCode::AddWatch]);
+    pair.refuse(&replay, ErrorCode::ThrottledOp);
+    pair.refuse(&sent[0], ErrorCode::NoWatcher);
+    pair.answer(&sent[1], &[]);
+
+    pair.advance(BACK_OFF);
+
+    let resent = pair.expect_request(OpCode::SetWatches);
+    assert_eq!(resent.watch_paths(), WatchPaths { data: vec!["/b".into()], ..WatchPaths::default() });
+    assert_eq!(resent.relative_zxid(), replay.relative_zxid());
+}
+
+/// The node is missing again, so the server would set the one-shot watch. Before 3.9, that replaces
+/// the persistent one.
+#[test]
+fn a_throttled_replay_is_not_resent_for_a_watch_that_has_fired() {
+    let mut pair = Pair::connected();
+    register_watch_on_missing_node(&mut pair, "/a");
+    pair.reconnect();
+    pair.watch(&persistent("/a"), 'a', "new");
+    let sent = pair.take_requests();
+    pair.refuse(&sent[0], ErrorCode::ThrottledOp);
+    pair.answer(&sent[1], &[]);
+    pair.take_events();
+    pair.deliver(&event_frame(EventType::NodeCreated, "/a", NO_ZXID));
+    pair.deliver(&event_frame(EventType::NodeDeleted, "/a", NO_ZXID));
+    pair.take_events();
+
+    pair.advance(BACK_OFF);
+
+    pair.submit(&GetData::new("/b"), 'b');
+    assert_eq!(pair.take_ops(), [OpCode::GetData]);
 }
 
 #[test]
