@@ -165,6 +165,19 @@ fn a_server_that_offers_another_session_does_not_confirm_a_close() {
     assert_eq!(pair.session().close_progress(), CloseProgress::Requested);
 }
 
+/// A client announces its close while its background tasks finish, and counts an expiry as success.
+#[test]
+fn a_server_that_offers_another_session_does_not_end_an_announced_close_as_an_expiry() {
+    let mut pair = holder_after(&keeper());
+    pair.with_session(|session| session.begin_close());
+    pair.disconnect();
+
+    pair.connect(&Handshake { session: 0x0DD, ..keeper() });
+
+    assert_matches!(pair.session().state(), State::Ended(End::Closed));
+    assert_eq!(pair.session().close_progress(), CloseProgress::Requested);
+}
+
 #[test]
 fn a_read_with_priority_stays_behind_a_sync_with_priority() {
     let mut pair = Pair::connected();
