@@ -118,8 +118,8 @@ fn a_restore_at_the_close_undoes_the_last_write() {
 }
 
 #[test]
-fn known_fault_a_restore_brings_back_the_late_copy_of_a_removed_kept_node() {
-    for (run, nodes_left) in [("c2r1-late-write", 0), ("c2r1-late-write,c2i1-restored-after", 1)] {
+fn the_late_copy_of_a_removed_kept_node_is_deleted_again_after_a_restore() {
+    for run in ["c2r1-late-write", "c2r1-late-write,c2i1-restored-after"] {
         Explorer::new().only(run).run(async |cluster: Cluster| -> TestResult {
             set_up_nodes(&cluster, &[("/members", "")]).await?;
             let client = cluster.connect().await?;
@@ -129,7 +129,7 @@ fn known_fault_a_restore_brings_back_the_late_copy_of_a_removed_kept_node() {
             kept.remove().await?;
             sleep_secs(300).await;
 
-            assert_eq!(child_count(&cluster, "/members"), nodes_left);
+            assert_eq!(child_count(&cluster, "/members"), 0, "{run}");
             Ok(())
         });
     }

@@ -86,6 +86,12 @@ pub(crate) fn record_created_nodes(
     }
 }
 
+/// Records that a recipe is about to delete the node at `path` whose `czxid` is `created`, so that
+/// the search deletes it again after a restore.
+pub(crate) fn record_released_node(client: &Client, session: SessionId, path: &str, created: Zxid) {
+    record_created_nodes(client, session, Place::ReleasedNode, path, created..=created);
+}
+
 /// Records the parent of a work queue's claim at `path`. A claim has its tag in its data, so the
 /// search has to read the data of the session's nodes there.
 pub(super) fn record_claim_parent(client: &Client, session: SessionId, path: &str) {

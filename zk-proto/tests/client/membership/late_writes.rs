@@ -2,7 +2,10 @@
 
 use crate::{
     prelude::*,
-    support::late_writes::{STALL_MS, with_late_write},
+    support::{
+        late_writes::{STALL_MS, with_late_write, with_restored_late_create},
+        restores::Restore,
+    },
 };
 
 #[test]
@@ -81,6 +84,46 @@ fn a_sequential_kept_node_deletes_its_late_duplicate_and_keeps_the_node_that_it_
             assert_eq!(env.children("/k"), [kept_name]);
             assert_eq!(env.czxid(&reported.path), Some(reported.created));
             assert_eq!(env.sent_count(OpCode::Delete), 1);
+        });
+    }
+}
+
+#[test]
+fn a_sequential_kept_node_deletes_its_late_duplicate_again_after_a_restore() {
+    run_with_short_session(async |env| {
+        env.other_client.create("/k", b"").await.unwrap();
+
+        let (_kept, reported) = with_restored_late_create(&env, async {
+            let kept = KeptNode::new(&env.client, "/k/n").unwrap().mode(KeptMode::EphemeralSequential).keep();
+            let reported = kept.established().await.unwrap();
+            (kept, reported)
+        })
+        .await;
+
+        assert_eq!(env.children("/k"), ["n0000000000"]);
+        assert_eq!(env.czxid(&reported.path), Some(reported.created));
+    });
+}
+
+/// When the removal begins, the node is newer than any zxid that the client has seen.
+#[test]
+fn a_kept_node_that_was_removed_before_its_create_was_answered_is_deleted_again_after_a_restore() {
+    for is_sequential in [false, true] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/k", b"").await.unwrap();
+            let node = KeptNode::new(&env.client, "/k/n").unwrap();
+            let node = if is_sequential { node.mode(KeptMode::EphemeralSequential).protected() } else { node };
+            env.disconnect_at_next(OpCode::Create2, Lost::ReplyThenServerStalls);
+            let kept = node.keep();
+            env.sleep_ms(100).await;
+            assert_eq!(env.children("/k").len(), 1);
+            let backup = env.backup();
+            kept.remove().await.unwrap();
+            env.sleep_ms(60_000).await;
+
+            Restore { is_ensemble: true, keeps_sessions: true }.apply(&env, backup).await;
+
+            assert_eq!(env.children("/k"), [""; 0], "sequential: {is_sequential}");
         });
     }
 }

@@ -16,6 +16,7 @@
 //!   stalled server, so the leader accepts the write from there.
 //! * At 12 s, calls stop waiting for the write. That is the default `late_write_wait`.
 
+use super::restores::Restore;
 use crate::prelude::*;
 
 pub(crate) const STALL_MS: u64 = 10_000;
@@ -30,6 +31,28 @@ pub(crate) async fn with_late_write<T>(env: &TestEnv, op: OpCode, work: impl Fut
     };
     let (result, ()) = zip(work, stall).await;
     env.sleep_ms(60_000).await;
+    result
+}
+
+/// Runs `work`, whose first create arrives 10 s late and adds an ephemeral node. Once the client
+/// has deleted that node and no longer expects late writes, a restore brings it back.
+pub(crate) async fn with_restored_late_create<T>(env: &TestEnv, work: impl Future<Output = T>) -> T {
+    env.disconnect_at_next(OpCode::Create2, Lost::RequestHeldByStall);
+    let (result, _) = zip(work, env.sleep_ms(STALL_MS)).await;
+    let wanted_nodes = env.ephemerals();
+
+    // Keep the late node until the backup has it.
+    env.refuse_all(&[OpCode::Delete], ErrorCode::ThrottledOp);
+    let now = env.now();
+    env.server().end_stall(now);
+    env.sleep_ms(1_000).await;
+    assert_eq!(env.ephemerals().len(), wanted_nodes.len() + 1);
+    let backup = env.backup();
+    env.clear_fault_filter();
+    env.sleep_ms(60_000).await;
+    assert_eq!(env.ephemerals(), wanted_nodes);
+
+    Restore { is_ensemble: true, keeps_sessions: true }.apply(env, backup).await;
     result
 }
 

@@ -198,9 +198,6 @@ impl Kept {
     /// later session. But it spares a node that was replaced or written since the handle last saw
     /// it, unless that write was the handle's own. If the handle has seen no node, the client
     /// deletes the one that it finds.
-    ///
-    /// If a stalled server creates the node again after this call, the client deletes it only once.
-    /// So it stays if a restore of the servers undoes that delete.
     pub async fn remove(self) -> Result<(), Error> {
         self.withdraw().await.map_err(self.at("Kept::remove"))
     }

@@ -22,7 +22,7 @@ use crate::{
         lost_write::LateWriteTracker,
         nodes::{
             cleanup::{self, Removable, child},
-            orphans::record_created_nodes,
+            orphans::{record_created_nodes, record_released_node},
         },
         requests::session::{exists_after_sync_once, retry_in_any_session, wait_for_session},
     },
@@ -79,7 +79,7 @@ impl StepContext {
     async fn delete_with_retries(&self, tracker: LateWriteTracker, should_delete: NodeFilter<'_>) -> Result<(), Error> {
         let attempt = || async {
             let context = Self { session: wait_for_session(&self.client).await?, ..self.clone() };
-            context.delete_if_owned(tracker, should_delete).await
+            context.delete_if_owned(tracker, should_delete, |_| {}).await
         };
         retry_in_any_session(&self.client, attempt).await
     }
@@ -105,7 +105,14 @@ impl StepContext {
     ///
     /// An earlier, lost delete could hit the next node at the path. So this waits for late writes
     /// before it frees the path. If the node is replaced during that wait, it deletes nothing.
-    async fn delete_if_owned(&self, tracker: LateWriteTracker, should_delete: NodeFilter<'_>) -> Result<(), Error> {
+    ///
+    /// Passes the node's `czxid` to `before_delete`.
+    async fn delete_if_owned(
+        &self,
+        tracker: LateWriteTracker,
+        should_delete: NodeFilter<'_>,
+        mut before_delete: impl FnMut(Zxid),
+    ) -> Result<(), Error> {
         let owner = if self.spec.mode.is_ephemeral() { self.session } else { SessionId::NONE };
         // The `sync` makes this read show this session's earlier writes, except late ones.
         let find = || async {
@@ -119,6 +126,7 @@ impl StepContext {
         };
         loop {
             let Some(stat) = tracker.find_after_late_writes(&self.client, find).await? else { return Ok(()) };
+            before_delete(stat.czxid);
             if let KeptMode::Ttl(_) = self.spec.mode {
                 // The client renews the TTL through the child `TOUCH`, which must be deleted first.
                 self.delete(&child(&self.path, TOUCH), Version::Any).await?;
@@ -160,7 +168,8 @@ struct NodeToRemove {
     /// Whether `context.path` is the full path, or only a prefix because the reply to a sequential
     /// create was lost.
     known_path: KnownPath,
-    /// The client's last zxid when the removal began.
+    /// The client's last zxid when the removal began, or the `czxid` of the deleted node if that is
+    /// higher. It can be higher if the create had no reply by then.
     last_zxid: Zxid,
     /// Tracks deletes whose replies were lost during this removal. A stalled server could apply one
     /// late, to the next node at this path. So a retry first waits for such deletes.
@@ -185,13 +194,16 @@ impl Removable for NodeToRemove {
     async fn try_remove(&mut self, _: &Client, _: SessionId) -> Result<(), Error> {
         match self.known_path {
             KnownPath::Full => {
+                let last_zxid = &mut self.last_zxid;
+                let note_czxid = move |czxid: Zxid| *last_zxid = czxid.max(*last_zxid);
                 // Another session may have reused the path, so check the owner.
-                self.context.delete_if_owned(self.tracker, &|_| ShouldDelete::Yes).await?;
+                self.context.delete_if_owned(self.tracker, &|_| ShouldDelete::Yes, note_czxid).await?;
                 self.context.sweep_late_creates(Naming::Fixed);
             }
             KnownPath::Prefix => {
                 // The sequence number makes the path unique, so a plain delete is safe.
-                if let Some((path, _)) = self.context.find_sequential().await? {
+                if let Some((path, stat)) = self.context.find_sequential().await? {
+                    record_released_node(&self.context.client, self.context.session, &path, stat.czxid);
                     self.context.delete(&path, Version::Any).await?;
                 }
                 self.context.sweep_late_creates(Naming::Sequential { kept_path: None });
@@ -207,7 +219,7 @@ impl Drop for NodeToRemove {
     fn drop(&mut self) {
         let StepContext { client, session, path, .. } = &self.context;
         if self.known_path == KnownPath::Full {
-            // A node that was created after the removal began is a different one.
+            // A node that was created later is a different one.
             let possible_czxids = Zxid(0)..=self.last_zxid;
             record_created_nodes(client, *session, Place::ReleasedNode, path, possible_czxids);
         }

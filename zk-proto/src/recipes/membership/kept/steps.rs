@@ -22,7 +22,7 @@ use super::{KeptMode, KeptSpec, OnMissingParent, TOUCH};
 use crate::recipes::reporting::refused_write::explain_refused_write;
 use crate::{
     SessionId, Zxid,
-    client::{Background, Client, Error, ErrorKind},
+    client::{Background, Client, Error, ErrorKind, for_recipes::NodeReservation},
     code::{CreateMode, ErrorCode},
     path,
     recipes::{
@@ -35,6 +35,7 @@ use crate::{
             cleanup::{Removable, child},
             node_to_delete::NodeToDelete,
             open_node::refuse_if_more_open,
+            orphans::record_released_node,
             parents::{ensure_parent, with_parents},
             sequence_number::Number,
             unused_container::UnusedContainer,
@@ -550,6 +551,11 @@ impl LateNode {
         if !matches_create || is_wanted {
             return Ok(());
         }
+        // The search for orphans or another sweep may be deleting this node. A second delete could
+        // hit the next node at the path.
+        let Some(_reservation) = NodeReservation::new(client, session, stat.czxid) else { return Ok(()) };
+        // Record it first, because the delete may be applied even if its reply is lost.
+        record_released_node(client, session, path, stat.czxid);
         NodeToDelete::AtPath { path: path.to_owned() }.try_remove(client, session).await
     }
 }
