@@ -5,13 +5,14 @@
 
 use super::{LateWriteTracker, PeriodicCheck, search::find_own_ephemeral};
 use crate::{
-    SessionId,
-    client::{Client, Error},
+    SessionId, Zxid,
+    client::{Client, Error, for_recipes::Place},
     path,
     recipes::nodes::{
         child_path::child,
         cleanup::{Removable, remove_in_background},
         node_to_delete::NodeToDelete,
+        orphans::record_created_nodes,
     },
 };
 
@@ -99,9 +100,11 @@ impl Removable for DuplicateNode {
 
     async fn try_remove(&mut self, client: &Client, session: SessionId) -> Result<(), Error> {
         let is_duplicate = |number: &str| self.own_name.strip_prefix(&self.prefix) != Some(number);
-        match find_own_ephemeral(client, session, &self.parent, &self.prefix, &is_duplicate).await? {
-            Some(path) => NodeToDelete::AtPath { path }.try_remove(client, session).await,
-            None => Ok(()),
-        }
+        let found = find_own_ephemeral(client, session, &self.parent, &self.prefix, &is_duplicate).await?;
+        let Some(path) = found else { return Ok(()) };
+        // A restored backup can bring the duplicate back. The search for orphans would spare it,
+        // because its name differs from that of a node in use only by its number.
+        record_created_nodes(client, session, Place::ReleasedNode, &path, Zxid(0)..=client.last_zxid());
+        NodeToDelete::AtPath { path }.try_remove(client, session).await
     }
 }

@@ -7,10 +7,13 @@
 
 use std::sync::Arc;
 
-use super::{child_path::child, cleanup::Removable};
+use super::{child_path::child, cleanup::Removable, orphans::record_created_nodes};
 use crate::{
     SessionId, Zxid,
-    client::{Client, Error, for_recipes::NodeReservation},
+    client::{
+        Client, Error,
+        for_recipes::{NodeReservation, Place},
+    },
     code::ErrorCode,
     recipes::{
         lost_write::{
@@ -85,6 +88,9 @@ impl NodeToDelete {
                     return Ok(None);
                 };
                 let created = reservation.created();
+                // No guard has recorded this node, and a restored backup can bring it back.
+                let path_prefix = child(parent, prefix);
+                record_created_nodes(client, session, Place::SequentialPrefix, &path_prefix, created..=created);
                 let tracker = LateWriteTracker::begin(client);
                 *self = Self::ByZxid { path: path.clone(), reservation: reservation.into(), tracker };
                 // As in the `ByZxid` arm, check the owner and the zxid before each delete.

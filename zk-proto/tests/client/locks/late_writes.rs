@@ -4,7 +4,7 @@ use zk_proto::Zxid;
 
 use crate::{
     prelude::*,
-    support::late_writes::{STALL_MS, prefixed_lock, with_late_write},
+    support::late_writes::{STALL_MS, prefixed_lock, with_late_write, with_restored_late_create},
 };
 
 /// Passes the lock to the other client, whose node gets the same name.
@@ -251,5 +251,19 @@ async fn wait_until_members_are_gone(env: &TestEnv, round_end: Zxid) {
     };
     while env.children("/b").iter().any(is_old_member) {
         env.sleep_ms(10).await;
+    }
+}
+
+#[test]
+fn a_holder_deletes_its_late_duplicate_again_after_a_restore() {
+    for has_prefix in [false, true] {
+        run_with_short_session(async |env| {
+            env.other_client.create("/l", b"").await.unwrap();
+            let lock = if has_prefix { prefixed_lock(&env.client) } else { Lock::new(&env.client, "/l").unwrap() };
+
+            let held = with_restored_late_create(&env, async { lock.acquire().await.unwrap() }).await;
+
+            assert_eq!(env.ephemerals(), [held.path()], "prefix: {has_prefix}");
+        });
     }
 }
