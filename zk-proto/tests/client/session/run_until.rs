@@ -106,10 +106,26 @@ async fn the_error_of_the_work_comes_before_that_of_the_close() -> TestResult {
 fn a_stop_that_returns_ok_has_released_the_lock() {
     explore_with_budget(200, async |cluster: Cluster| -> TestResult {
         let client = cluster.connect().await?;
+        let mut last_session = None;
+        let stop = async {
+            sleep_secs(60).await;
+            last_session = client.session();
+        };
 
-        match client.run_until(sleep_secs(60), hold_lock(&client)).await {
-            Ok(()) => assert_eq!(child_count(&cluster, "/lock"), 0),
-            Err(error) => assert_matches!(error.kind(), ErrorKind::CloseIncomplete { .. }, "{error}"),
+        let result = client.run_until(stop, hold_lock(&client)).await;
+
+        if let Err(error) = result {
+            assert_matches!(error.kind(), ErrorKind::CloseIncomplete { .. }, "{error}");
+            return Ok(());
+        }
+        // A server can report an expiry before it deletes that session's node (`Fault::Leftover`).
+        // That confirms the end of the session, which is all that `close` waits for.
+        let metrics = client.metrics();
+        let nodes_left = child_count(&cluster, "/lock") as u64;
+        assert!(nodes_left <= metrics.expired, "{nodes_left} nodes are left");
+        let has_last_session_expired = metrics.expired == metrics.sessions;
+        if !has_last_session_expired {
+            assert!(cluster.sessions().iter().all(|left| Some(left.id) != last_session || left.ephemerals.is_empty()));
         }
         Ok(())
     });
