@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeMap, error::Error, io, time::Duration};
 
-use tokio::sync::watch;
+use tokio::{sync::watch, time::sleep};
 use zk_testing::TestServer;
 use zk_tokio::{
     Client,
@@ -47,10 +47,17 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Works until all orders are done. A service would stop at a signal instead.
+/// Works until all orders are done and acknowledged. A service would stop at a signal instead.
 pub(crate) async fn work(name: &'static str, client: Client, done: Done) -> Result<(), zk_tokio::Error> {
-    let all_done = async { _ = done.subscribe().wait_for(|done| done.len() == ITEMS).await };
-    let runner = WorkQueue::new(&client, "/queues/orders")?.codec(Utf8).work(async |order| {
+    let orders = WorkQueue::new(&client, "/queues/orders")?.codec(Utf8);
+    let all_done = async {
+        _ = done.subscribe().wait_for(|done| done.len() == ITEMS).await;
+        // If a worker loses its session before the ack, its order runs again.
+        while !matches!(orders.is_empty().await, Ok(true)) {
+            sleep(Duration::from_millis(500)).await;
+        }
+    };
+    let runner = orders.work(async |order| {
         // After an error, the order waits for some 2 s, and twice as long after the next one.
         ship(&order, order.attempt())
             .await
