@@ -277,7 +277,9 @@ fn a_burst_on_a_slow_server_outlives_many_connections() {
             assert_eq!(delete.await, Ok(()));
         }
         assert!(env.faults().len() > 4 && env.children("/t").is_empty(), "{:?}", env.faults());
-        eprintln!("REQUESTS {} {}", env.requests().len(), env.faults().len());
+        // Each delete needs about ten requests. If every disconnect failed the queued resends, the
+        // total would grow with the square of the burst's size.
+        assert!(env.requests().len() < 12 * 4_000, "{}", env.requests().len());
     });
 }
 

@@ -431,7 +431,9 @@ fn a_take_skips_an_item_that_its_former_holder_acks_before_the_count() {
     run(async |env| {
         create_with_numbers_left(&env, "/q", 0).await;
         let queue = |client| WorkQueue::new(client, "/q").unwrap().layout(WorkLayout::Curator).divert_after(8);
-        let (former, next) = (queue(&env.other_client), queue(&env.client));
+        // The slow client learns late that its claim was deleted.
+        let [slow, ..] = one_slow_and_two_fast_clients(&env).await;
+        let (former, next) = (queue(&slow), queue(&env.other_client));
         former.put(b"job").await.unwrap();
         let old = former.take().await.unwrap();
         env.other_client.delete(old.claim()).await.unwrap();

@@ -70,11 +70,13 @@ fn a_throttled_set_watches_keeps_its_zxid_on_the_next_connection() {
 #[test]
 fn a_throttled_set_watches_is_resent_with_the_carrier_that_has_overtaken_it() {
     let mut pair = Pair::connected();
+    assert_eq!(pair.take_ops(), [], "no request is left over from connecting");
     pair.watch(&persistent("/a"), 'p', "refused");
     pair.watch(&GetData::new("/a"), 'o', "once");
     let sent = pair.take_requests();
     pair.refuse(&sent[0], ErrorCode::ThrottledOp);
     pair.answer(&sent[1], &data_body(b""));
+    assert_eq!(pair.take_events(), ["p: Server(ThrottledOp)", "o: Ok"]);
     // The caller retries its addWatch, and the server throttles only the request ahead of that.
     pair.watch(&persistent("/a"), 'p', "persistent");
     let sent = pair.take_requests();
