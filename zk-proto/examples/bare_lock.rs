@@ -8,14 +8,10 @@
 //! cargo run -q -p zk-proto --example bare_lock -- localhost:2181
 //! ```
 
-use std::{
-    env,
-    error::Error,
-    net::TcpStream,
-    thread,
-    time::{Duration, Instant as SystemInstant},
-};
+use std::{env, error::Error, net::TcpStream, thread, time::Duration};
 
+// Unlike the clock of `std`, this one counts a suspend, during which the session can expire.
+use boot_time::Instant as SystemInstant;
 use zk_blocking::Dialer;
 use zk_proto::{
     Config, ConnectString, CreateMode, End, ErrorCode, Instant, Next, Pump, Session, State, path,

@@ -47,7 +47,8 @@ impl Runtime for OnSmol {
     }
 
     fn start(&self, driver: Driver) {
-        let origin = std::time::Instant::now();
+        // Unlike the clock of `std`, this one counts a suspend, during which the session can expire.
+        let origin = boot_time::Instant::now();
         let driver = driver.with_clock(move || Instant::ORIGIN + origin.elapsed());
         smol::spawn(drive(driver, SmolIo { origin })).detach();
     }
@@ -94,7 +95,7 @@ pub(crate) async fn run(servers: &str) -> Result<(), Box<dyn Error>> {
 
 /// Provides smol's sockets and timers to a driver.
 struct SmolIo {
-    origin: std::time::Instant,
+    origin: boot_time::Instant,
 }
 
 /// A socket with a zeroed buffer, because smol only reads into initialised memory.
@@ -139,7 +140,7 @@ impl Io for SmolIo {
 
     fn poll_timer(&self, (timer, armed): &mut Self::Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         if *armed != Some(deadline) {
-            timer.set_at(self.origin + deadline.saturating_since(Instant::ORIGIN));
+            timer.set_after(deadline.saturating_since(self.now()));
             *armed = Some(deadline);
         }
         ready!(Pin::new(timer).poll(cx));

@@ -18,9 +18,11 @@ use std::{
     net::TcpStream,
     sync::Arc,
     task::{Wake, Waker},
-    time::{Duration, Instant as SystemInstant},
+    time::Duration,
 };
 
+// Unlike the clock of `std`, this one counts a suspend, during which the session can expire.
+use boot_time::Instant as SystemInstant;
 use calloop::{
     EventLoop, Interest, LoopHandle, LoopSignal, Mode, PostAction, RegistrationToken, futures::executor,
     generic::Generic,

@@ -17,15 +17,17 @@ use std::{
     net::SocketAddr,
     pin::Pin,
     task::{Context, Poll, ready},
-    time::{Duration, Instant as SystemInstant},
+    time::Duration,
 };
 
+// Unlike the clock of `std`, this one counts a suspend, during which the session can expire.
+use boot_time::Instant as SystemInstant;
 use bytes::BytesMut;
 use compio::{
     buf::BufResult,
     io::{AsyncRead, AsyncWrite},
     net::{TcpStream, ToSocketAddrsAsync},
-    time::sleep_until,
+    time::sleep,
 };
 use zk_proto::{
     Instant,
@@ -143,7 +145,7 @@ impl Io for CompioIo {
 
     fn poll_timer(&self, timer: &mut Self::Timer, cx: &mut Context<'_>, deadline: Instant) -> Poll<()> {
         if timer.0 != deadline {
-            *timer = (deadline, Box::pin(sleep_until(self.0 + deadline.saturating_since(Instant::ORIGIN))));
+            *timer = (deadline, Box::pin(sleep(deadline.saturating_since(self.now()))));
         }
         // A finished sleep must not be polled again, so reset the timer.
         timer.1.as_mut().poll(cx).map(|()| *timer = self.timer())

@@ -1,12 +1,10 @@
 //! The part to copy into your own mio loop. A [`Dialer`] opens the client's sockets, which share
 //! the token `ZOOKEEPER`. A [`Pump`] moves bytes between them and the client's [`Driver`].
 
-use std::{
-    io,
-    task::Waker,
-    time::{Duration, Instant as SystemInstant},
-};
+use std::{io, task::Waker, time::Duration};
 
+// Unlike the clock of `std`, this one counts a suspend, during which the session can expire.
+use boot_time::Instant as SystemInstant;
 use mio::{Events, Interest, Poll, Registry, event::Event, net::TcpStream};
 use zk_blocking::Dialer;
 use zk_proto::{

@@ -22,7 +22,8 @@ use super::executor::{Executor, Timer};
 
 pub(crate) struct ToyIo {
     executor: Rc<Executor>,
-    origin: std::time::Instant,
+    /// Unlike the clock of `std`, this one counts a suspend, during which the session can expire.
+    origin: boot_time::Instant,
 }
 
 /// A socket, and a buffer for reads, because `Read` cannot fill uninitialized memory.
@@ -33,7 +34,7 @@ pub(crate) struct Stream {
 
 impl ToyIo {
     pub(crate) fn new(executor: &Rc<Executor>) -> Self {
-        Self { executor: executor.clone(), origin: std::time::Instant::now() }
+        Self { executor: executor.clone(), origin: boot_time::Instant::now() }
     }
 
     /// Returns a clock for the driver, so that lock guards expire on time while a task blocks.
@@ -124,7 +125,7 @@ impl Io for ToyIo {
         if self.now() >= deadline {
             return Poll::Ready(());
         }
-        timer.set(self.origin + deadline.saturating_since(Instant::ORIGIN), cx.waker());
+        timer.set(std::time::Instant::now() + deadline.saturating_since(self.now()), cx.waker());
         Poll::Pending
     }
 }
