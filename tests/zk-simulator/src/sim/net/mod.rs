@@ -69,6 +69,8 @@ pub(crate) enum SimEvent {
     NextRefusal,
     /// The end of the ACL change or the quota with this id.
     EndOfRefusal(u32),
+    /// A marker was created during an ACL change.
+    HideMarkers,
     FaultStep(FaultStep),
     StartProcess,
     /// The periodic check that clients leave silent servers and reconnect.

@@ -270,6 +270,7 @@ impl Simulation {
             SimEvent::NextFault => self.inject_next_fault(),
             SimEvent::NextRefusal => self.inject_next_refusal(),
             SimEvent::EndOfRefusal(id) => self.end_refusal(id),
+            SimEvent::HideMarkers => self.hide_markers(),
             SimEvent::FaultStep(step) => self.apply_fault_step(step),
             SimEvent::StartProcess => self.start_process(),
             SimEvent::CheckSilence => {

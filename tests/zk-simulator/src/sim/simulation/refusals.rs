@@ -19,7 +19,11 @@ use zk_proto::{
 use super::Simulation;
 use crate::{
     Rng,
-    sim::{faults::Refusal, net::SimEvent},
+    sim::{
+        ensemble::{Effect, Transaction},
+        faults::Refusal,
+        net::SimEvent,
+    },
 };
 
 /// Refusals end at least this long before the other faults, so that every server has time to apply
@@ -70,6 +74,14 @@ impl RefusalInjector {
     /// the client may not read.
     pub(super) fn may_change_acls(&self) -> bool {
         self.kinds.contains(&Refusal::AclChange)
+    }
+
+    /// Returns the nodes of one ACL change that is in force, if there is any.
+    fn nodes_with_changed_acl(&mut self) -> Option<&mut Vec<(String, Zxid, Perms)>> {
+        self.active.values_mut().find_map(|restriction| match restriction {
+            Restriction::Acl(nodes) => Some(nodes),
+            Restriction::Quota(_) => None,
+        })
     }
 
     /// Draws the time until the next refusal, if this run has any.
@@ -215,6 +227,25 @@ impl Simulation {
         (!nodes.is_empty()).then_some(Restriction::Acl(nodes))
     }
 
+    /// Hides the markers of exactly-once writes that `transaction` has created during an ACL change.
+    /// They are so short-lived that chance would hardly choose one.
+    pub(super) fn schedule_hiding_of_markers(&mut self, transaction: &Transaction) {
+        let creates_marker = |effect: &Effect| matches!(effect, Effect::Created { path, .. } if is_marker(path));
+        if self.refusals.nodes_with_changed_acl().is_some() && transaction.effects.iter().any(creates_marker) {
+            self.schedule(Duration::ZERO, SimEvent::HideMarkers);
+        }
+    }
+
+    /// Makes all markers unreadable, until an ACL change that is in force ends.
+    pub(super) fn hide_markers(&mut self) {
+        for path in self.subtree_paths("/").into_iter().filter(|path| is_marker(path)) {
+            let open = self.ensemble.node(&path).filter(|node| node.acl == Acl::open());
+            let (Some(node), Some(changed)) = (open, self.refusals.nodes_with_changed_acl()) else { continue };
+            changed.push((node.path, node.stat.czxid, Perms::ALL));
+            self.set_acl(&path, Perms(Perms::ALL.0 & !Perms::READ.0));
+        }
+    }
+
     fn set_acl(&mut self, path: &str, perms: Perms) {
         {
             let mut net = self.net.borrow_mut();
@@ -242,6 +273,10 @@ impl Simulation {
         let paths = self.ensemble.paths().into_iter();
         paths.filter(|path| is_within(path, root) && !is_within(path, "/zookeeper")).collect()
     }
+}
+
+fn is_marker(path: &str) -> bool {
+    path::parent(path).is_some_and(|parent| parent.ends_with("-ops"))
 }
 
 fn text(path: &str) -> Option<Text> {

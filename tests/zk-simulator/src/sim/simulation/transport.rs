@@ -78,6 +78,7 @@ impl Simulation {
         }
         for transaction in self.ensemble.take_history() {
             self.record_transaction(&transaction)?;
+            self.schedule_hiding_of_markers(&transaction);
             let ends_session = transaction.effects.iter().any(|effect| matches!(effect, Effect::Ended));
             if ends_session {
                 // If the session has timed out, check that its client is not to blame.
