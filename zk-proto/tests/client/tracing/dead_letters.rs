@@ -100,6 +100,28 @@ fn new_dead_letters_are_as_private_as_their_queue_and_open_to_its_workers() {
 }
 
 #[test]
+fn a_reader_that_waits_for_the_first_dead_letter_leaves_them_private() {
+    for (layout, parent) in [(WorkLayout::Kazoo, "/app/q-dead/entries"), (WorkLayout::Curator, "/app/q-dead")] {
+        record_recipes(async |env, _| {
+            env.client.add_auth(AuthInfo::digest("worker", "example")).await.unwrap();
+            let queue = WorkQueue::new(&env.client, "/q").unwrap().layout(layout);
+            assert_eq!(queue.clone().acl(&private()).put(b"item").await, Ok(()));
+            let dead = queue.dead_letters();
+            let divert_later = async {
+                env.sleep_ms(1_000).await;
+                queue.take().await.unwrap().divert().await
+            };
+
+            let (letter, diverted) = zip(dead.take(), divert_later).await;
+
+            assert_eq!((letter.unwrap().item().data(), diverted), ("item".into(), Ok(())), "{layout:?}");
+            let listed = env.other_client.get_children(parent).await;
+            assert_eq!(listed.unwrap_err().code(), Some(ErrorCode::NoAuth), "{layout:?}");
+        });
+    }
+}
+
+#[test]
 fn a_reader_of_dead_letters_needs_no_rights_on_the_queue() {
     record_recipes(async |env, _| {
         create_queue(&env, "/q", &private()).await;
