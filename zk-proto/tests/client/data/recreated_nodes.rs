@@ -239,3 +239,20 @@ fn an_update_that_loses_access_to_a_pinned_node_fails_with_no_auth() {
         assert_eq!(deleted.await.unwrap_err().code(), Some(ErrorCode::NoAuth));
     });
 }
+
+#[test]
+fn a_queue_sets_an_item_aside_whose_pin_it_may_not_delete() {
+    run(async |env| {
+        let queue = Queue::new(&env.client, "/q").unwrap();
+        queue.put(b"pinned").await.unwrap();
+        pin_children(&env, "/q").await;
+        env.forbid(&format!("/q/{}", env.children("/q")[0]), Perms::DELETE).await;
+        queue.put(b"free").await.unwrap();
+
+        for _ in 0..2 {
+            assert_eq!(queue.take().await.unwrap_err().code(), Some(ErrorCode::NoAuth));
+        }
+
+        assert_matches!(queue.take().await, Ok(Taken::Item(item)) if item.data() == "free");
+    });
+}

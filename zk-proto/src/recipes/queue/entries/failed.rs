@@ -17,6 +17,7 @@ use crate::{
     client::{Error, ErrorKind},
     code::{ErrorCode, OpCode},
     path,
+    recipes::data::update::Witness,
 };
 
 /// After this time, an entry gets its place back, so that a lasting backlog does not starve it.
@@ -119,12 +120,15 @@ impl Store {
 /// An error that any entry would get, such as that of a quota, must not change their order.
 pub(crate) fn is_caused_by_entry(error: &Error, entry_path: &str) -> bool {
     let is_about_entry = error.path() == Some(entry_path);
+    let is_about_its_pin = error.path().is_some_and(|at| Witness::is_at(at) && path::parent(at) == Some(entry_path));
     match (error.kind(), error.code()) {
         // Only the claim that writes an entry's data back is large.
         (ErrorKind::TooLarge { .. }, _) => true,
         (ErrorKind::ReplyTooLarge { .. } | ErrorKind::LostRepeatedly { .. }, _) | (_, Some(ErrorCode::NotEmpty)) => {
             is_about_entry
         }
+        // The entry's own ACL decides about the delete of its pin.
+        (_, Some(ErrorCode::NoAuth)) if is_about_its_pin => true,
         // The parent's ACL decides about a delete.
         (_, Some(ErrorCode::NoAuth)) => is_about_entry && error.operation() != Some(OpCode::Delete.call_name()),
         _ => false,
