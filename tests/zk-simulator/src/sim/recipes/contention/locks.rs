@@ -9,7 +9,9 @@
 use std::{rc::Rc, time::Duration};
 
 use zk_proto::{
-    SessionId, Zxid, path,
+    SessionId, Zxid,
+    client::ErrorKind,
+    path,
     recipes::{Lock, LockGuard, LockLayout, LockStatus, revoke},
     session::WatchedEventKind,
 };
@@ -18,7 +20,7 @@ use super::{check_all_free, spawn_contenders};
 use crate::sim::check::exceptions::Exception;
 use crate::sim::futures::{cancel_on, inspect_polls};
 use crate::sim::recipes::counter;
-use crate::sim::recipes::registry::Registry;
+use crate::sim::recipes::registry::{Entry, Registry};
 use crate::sim::recipes::script::{Script, Worker};
 use crate::sim::recipes::task::Attempt;
 use crate::sim::{Oracle, Violation};
@@ -70,6 +72,7 @@ workload! {
 #[derive(Default)]
 struct Calls {
     waiting: Registry<Line>,
+    guards: Registry<LockGuard>,
 }
 
 /// What the calls that must be served in order have in common.
@@ -109,10 +112,14 @@ impl Worker<Calls> {
         let attempt = self.draw_attempt(MAX_POLLS_BEFORE_CANCEL);
         let mut polls = 0;
         let call = async {
-            match attempt {
+            let acquired = match attempt {
                 Attempt::Try => lock.acquire_now().or_none().await,
                 Attempt::Timeout(limit) => lock.acquire_within(limit).or_none().await,
                 Attempt::Cancel(_) | Attempt::Wait => lock.acquire().await.map(Some),
+            };
+            match acquired {
+                Err(error) if *error.kind() == ErrorKind::LostGuard && self.keeps_lost_guard(lock_path) => Ok(None),
+                acquired => acquired,
             }
         };
         let call = inspect_polls(call, || polls += 1);
@@ -131,6 +138,7 @@ impl Worker<Calls> {
             });
             self.count_if(is_behind, "acquired behind its own client");
         }
+        let guard = self.shared.guards.add(self, guard);
         self.count("acquired");
         self.count_if(matches!(attempt, Attempt::Try), counter::TRY_SUCCEEDED);
         self.count_if(matches!(attempt, Attempt::Wait) && polls > MAX_POLLS_WITHOUT_WAITING, "acquired after waiting");
@@ -144,6 +152,16 @@ impl Worker<Calls> {
             }
         }
         self.hold(guard, lock_path, GUARDED[index]).await;
+    }
+
+    /// Returns whether a task of this process still has a lost guard of the lock, as it may while
+    /// servers throttle its call.
+    fn keeps_lost_guard(&self, lock_path: &str) -> bool {
+        self.shared.guards.all().iter().any(|guard| {
+            guard.task.process_number() == self.process_number()
+                && path::parent(guard.path()) == Some(lock_path)
+                && matches!(guard.status(), LockStatus::Lost(_))
+        })
     }
 
     fn lock_with_layout(&self, lock_path: &str, layout: LockLayout) -> Lock {
@@ -162,7 +180,7 @@ impl Worker<Calls> {
     /// This tests `fast_handover`, with which a waiter checks that its own node exists as soon as
     /// it is second in the queue. If the holder releases soon after, the waiter does not check
     /// again. It must then learn from its watch that its node was deleted.
-    async fn hand_over_quickly(&self, guard: LockGuard, lock_path: &str) {
+    async fn hand_over_quickly(&self, guard: Rc<Entry<LockGuard>>, lock_path: &str) {
         // Holds the lock for one round trip, in which the next waiter can check its node.
         _ = self.client.sync(lock_path).await;
         // The next waiter has the oldest node apart from the holder's.
@@ -176,12 +194,12 @@ impl Worker<Calls> {
         {
             self.delete_as_operator(&next, "deleted the next waiter").await;
         }
-        self.call_and_count(&[lock_path], "released", guard.release()).await;
+        self.call_and_count(&[lock_path], "released", guard.into_value().release()).await;
     }
 
     /// Writes under the lock, and then releases it. Sometimes it plays an operator instead of
     /// writing, and revokes the lock or deletes its node.
-    async fn hold(&self, guard: LockGuard, lock_path: &str, guarded: &str) {
+    async fn hold(&self, guard: Rc<Entry<LockGuard>>, lock_path: &str, guarded: &str) {
         let path = guard.path();
         let token = guard.fencing_token();
         self.note(|| format!("holds {path} with token {token}"));
@@ -213,7 +231,7 @@ impl Worker<Calls> {
             last_status = status;
         }
         if self.once_in(2) {
-            self.call_and_count(&[lock_path], "released", guard.release()).await;
+            self.call_and_count(&[lock_path], "released", guard.into_value().release()).await;
         } else {
             drop(guard);
             self.count("dropped");
